@@ -70,7 +70,9 @@ func TestManual_WorksAsPasted(t *testing.T) {
 	d.preflight()
 	d.wantDrillToPass()
 	d.wantLimits("a failover with the new passwords")
-	d.promoteTheSurvivor()
+	for _, restartsItsSentinel := range []bool{false, true} {
+		d.promoteTheSurvivor(restartsItsSentinel)
+	}
 	d.loseQuotaWithoutThatStep()
 	d.moveMaster()
 	d.wantLimits("a change of the master's address")

@@ -111,7 +111,7 @@ func (d *deployment) leaveOneReplica() (first, master, survivor, customer string
 }
 
 // promoteTheSurvivor follows the runbook, to which the status page and preflight must point.
-func (d *deployment) promoteTheSurvivor() {
+func (d *deployment) promoteTheSurvivor(restartsItsSentinel bool) {
 	first, master, survivor, customer := d.leaveOneReplica()
 	s := d.operator
 	s.await("curl -s "+admins[0], "If only a Redis replica is left")
@@ -121,8 +121,18 @@ func (d *deployment) promoteTheSurvivor() {
 	}
 	ask := redisCLI(survivor, 6379) + "<<'END'\n" + excerpt.AskSurvivor.Text(d.t) + "END"
 	s.await(ask, `master_link_down_since_seconds:\d`)
-	s.await(redisCLI(survivor, 26379)+"<<'END'\n"+excerpt.PromoteSurvivor.Text(d.t)+"END", "^OK\n")
-	s.await(ask, "role:master")
+	toSentinel := func(e excerpt.Excerpt) string { return redisCLI(survivor, 26379) + "<<'END'\n" + e.Text(d.t) + "END" }
+	if restartsItsSentinel {
+		d.shellOf(survivor).pasteQuietly("systemctl restart redis-sentinel")
+		s.await(redisCLI(survivor, 26379)+"SENTINEL REPLICAS mymaster", `master-link-down-time\n[1-9]`)
+		s.await(toSentinel(excerpt.PromoteSurvivor), "NOGOODSLAVE")
+		s.await(toSentinel(excerpt.StuckFailoverBegin), "^OK\nOK\n")
+		s.await(ask, "role:master")
+		s.await(toSentinel(excerpt.StuckFailoverEnd), "^OK\n")
+	} else {
+		s.await(toSentinel(excerpt.PromoteSurvivor), "^OK\n")
+		s.await(ask, "role:master")
+	}
 	d.shellOf(first).pasteQuietly("systemctl start redis-sentinel redis-server")
 	s.await("curl -so /dev/null -w '%{http_code}' localhost:10000/ocr -H x-customer:$RANDOM$RANDOM", "200")
 	d.shellOf(master).pasteQuietly("systemctl start redis-sentinel redis-server")

@@ -39,13 +39,15 @@ func TestRunbooks_ACorrectionReplacesTheFileAndANewIncidentDoesNot(t *testing.T)
 			for _, step := range steps[index(variable+"=") : index("mv -i $"+variable)+1] {
 				command, output, _ := strings.Cut(step, "\n")
 				write += strings.Replace(command, "mv -i", "echo y | 2>/dev/null mv -i", 1) + "\n"
-				want += output
+				if output != "" {
+					want += output + "\n"
+				}
 			}
 			// Before the correction, the reader sets the variables again, as for another replica.
 			script := fmt.Sprintf("%[1]s\n%[2]s\n{ %[3]s } >/dev/null 2>&1\n%[1]s\n{ %[4]s } 2>&1\n%[2]s\n{ %[4]s } >/dev/null 2>&1",
 				steps[0], steps[1], strings.Replace(write, c.right, c.wrong, 1), write)
 			got := kit.Output(t, "sh", "-ec", `cd "$0"; export TMPDIR="$0" PATH="$1:$PATH"; `+script, dir, filepath.Dir(kit.Binary(t)))
-			if clock.ReplaceAllString(got, "") != clock.ReplaceAllString(want, "")+"\n" {
+			if clock.ReplaceAllString(got, "") != clock.ReplaceAllString(want, "") {
 				t.Errorf("the correction prints:\n%s\nbut the page shows:\n%s", got, want)
 			}
 			files, err := filepath.Glob(dir + "/docs/runbooks/policies/zz-*")
@@ -54,5 +56,26 @@ func TestRunbooks_ACorrectionReplacesTheFileAndANewIncidentDoesNot(t *testing.T)
 				t.Errorf("the files are %v, want the corrected one and that of the second incident", files)
 			}
 		})
+	}
+}
+
+func TestRunbooks_TheThrottlesPreviewShowsAMistake(t *testing.T) {
+	t.Parallel()
+	steps := runbookSteps(t, "under-attack.md")
+	preview := steps[0] + "\n"
+	for _, step := range steps[slices.IndexFunc(steps, func(step string) bool { return strings.HasPrefix(step, "slow=") }):] {
+		if strings.HasPrefix(step, "mv ") {
+			break
+		}
+		command, _, _ := strings.Cut(step, "\n")
+		preview += command + "\n"
+	}
+	for wrong, want := range map[string]string{"jwt_claim: team": "does not send jwt_claim team", "jwt_clam: org": "jwt_clam"} {
+		dir := t.TempDir()
+		kit.Write(t, dir+"/docs/runbooks/policies/limits.yaml", kit.Read(t, root+"docs/runbooks/policies/limits.yaml"))
+		script := `cd "$0"; export TMPDIR="$0" PATH="$1:$PATH"; exec 2>&1; ` + strings.Replace(preview, "jwt_claim: org", wrong, 1) + "true"
+		if got := kit.Output(t, "sh", "-c", script, dir, filepath.Dir(kit.Binary(t))); !strings.Contains(got, want) {
+			t.Errorf("with %s, the preview prints:\n%s", wrong, got)
+		}
 	}
 }
