@@ -73,11 +73,10 @@ func (s *site) repairs(t *testing.T) {
 	s.scene(t, "GiveAPendingPodANewVolume", both(0), s.keepingCounts(replicas+`
 		volume=$(k get pvc state-$pod -o 'jsonpath={.spec.volumeName}')
 		kubectl label pv $volume topology.kubernetes.io/zone=gone
-		kubectl label nodes --all topology.kubernetes.io/zone=here
 		k delete pod $pod
 		k wait pod/$pod --for create
 		k wait pod/$pod --timeout 1m --for 'jsonpath={.status.conditions[0].reason}=Unschedulable'
-		`+inNamespace(t, excerpt.NewVolume)+`kubectl label nodes --all topology.kubernetes.io/zone-`))
+		`+inNamespace(t, excerpt.NewVolume)))
 	s.scene(t, "PromoteTheSurvivor", nil, func(t *testing.T) {
 		s.awaitSentinels(t)
 		last := s.run(t, "echo "+master)
