@@ -41,7 +41,7 @@ func (g *Generator) EnvoyGateway(m *Manifests, scheme NameScheme, gateways []str
 // the connection unless a ClientTrafficPolicy names another source.
 func (g *Generator) gatewayChain(m *Manifests) *chain {
 	c := g.newChain()
-	c.payloads, c.replyHeader = []string{Name}, unlessTighter
+	c.payloads, c.limitHeaders = []string{Name}, keepingTighter()
 	hasBootstrap := func(o *object) bool { return o.Spec.Bootstrap != nil || o.EnvoyProxy.Bootstrap != nil }
 	settings := slices.Concat(m.ofKind("EnvoyProxy"), m.ofKind("EnvoyGateway"))
 	c.mayReplaceResolver = !slices.ContainsFunc(settings, hasBootstrap)

@@ -63,10 +63,8 @@ type chain struct {
 	// asSent are consumed headers of which only the notes are read: a filter may put the backend's credential into them,
 	// or removes them only if they are valid.
 	asSent []string
-	// replyHeader returns the format of the x-ratelimit header whose value the service has put under a key of answers.
-	replyHeader func(key string) string
-	// setsRemainingLast is for a replyHeader that would take our own x-ratelimit-remaining for another filter's.
-	setsRemainingLast bool
+	// limitHeaders are the x-ratelimit headers of a response, in the order in which Envoy sets them.
+	limitHeaders []limitHeader
 	// part is match.AtEdge if sidecars behind this proxy enforce the rest.
 	part match.Part
 	// gateways are the mTLS identities of callers that have enforced match.AtEdge.
@@ -76,7 +74,7 @@ type chain struct {
 func (g *Generator) newChain() *chain {
 	return &chain{
 		Generator: g, rules: g.rules, send: cmp.Or(g.cfg.Send, SendAll), address: remoteAddress,
-		payloads: []string{envoyconf.UsualPayload}, isConsumed: g.isConsumedByUnknownFilters, replyHeader: always,
+		payloads: []string{envoyconf.UsualPayload}, isConsumed: g.isConsumedByUnknownFilters, limitHeaders: replacingAll(),
 	}
 }
 
@@ -126,16 +124,10 @@ func filter(name, comment, kind, config string) string {
 // replyHeaders returns the filter that sets the x-ratelimit headers. It must be among the last to see the response.
 // Envoy's own headers would be added to those of the backend and of the other stage.
 func (c *chain) replyHeaders() string {
-	headers := [...]struct{ name, key string }{
-		{"limit", match.MetadataLimit}, {"remaining", match.MetadataRemaining}, {"reset", match.MetadataReset},
-	}
-	if c.setsRemainingLast {
-		headers[1], headers[2] = headers[2], headers[1]
-	}
 	var mutations []string
-	for _, h := range headers {
+	for _, h := range c.limitHeaders {
 		mutations = append(mutations, fmt.Sprintf("append: {append_action: OVERWRITE_IF_EXISTS_OR_ADD, "+
-			"header: {key: x-ratelimit-%s, value: %s}}", h.name, quote(c.replyHeader(h.key))))
+			"header: {key: x-ratelimit-%s, value: %s}}", h.name, quote(h.format)))
 	}
 	return filter(".headers", "Sets the x-ratelimit headers of the response.", "header_mutation.v3.HeaderMutation",
 		"mutations:\n  request_mutations:"+indent(list(c.forgedMarks()))+"\n  response_mutations:"+indent(list(mutations)))

@@ -7,7 +7,30 @@ import (
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
-// These are the values of chain.replyHeader. An empty result leaves the header of the response as it is.
+// limitHeader is x-ratelimit-NAME. If its format gives an empty value, the response keeps the header that it has.
+type limitHeader struct{ name, format string }
+
+// limitHeaders makes the headers with a format, which gets the key of each value in the service's metadata.
+func limitHeaders(format func(key string) string) (limit, remaining, reset limitHeader) {
+	return limitHeader{"limit", format(match.MetadataLimit)}, limitHeader{"remaining", format(match.MetadataRemaining)},
+		limitHeader{"reset", format(match.MetadataReset)}
+}
+
+func replacingAll() []limitHeader {
+	limit, remaining, reset := limitHeaders(always)
+	return []limitHeader{limit, remaining, reset}
+}
+
+func keepingTighter() []limitHeader {
+	limit, remaining, reset := limitHeaders(unlessTighter)
+	return []limitHeader{limit, remaining, reset}
+}
+
+func keepingOtherDenials() []limitHeader {
+	limit, remaining, reset := limitHeaders(unlessOtherDenial)
+	// The format recognizes another filter's denial by x-ratelimit-remaining, so ours must not be there yet.
+	return []limitHeader{limit, reset, remaining}
+}
 
 const (
 	hasLimitHeaders = "'x-ratelimit-remaining' in response.headers"
