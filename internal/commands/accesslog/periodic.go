@@ -29,7 +29,8 @@ type progress struct {
 	isOpen bool
 }
 
-func (p progress) mayGoOn() bool { return p.isOpen || p.age >= shortestFlush || !p.hasDuration }
+// mayBeUnfinished tells whether Envoy may have written the line before the end of its request.
+func (p progress) mayBeUnfinished() bool { return p.isOpen || p.age >= shortestFlush || !p.hasDuration }
 
 var identitySeed = maphash.MakeSeed()
 
@@ -63,15 +64,15 @@ type line struct {
 func (b *buffer) withoutEarlierLines(entries []entry) []entry {
 	kept := entries[:0]
 	var positions map[line]int // in kept, for the current start
-	// The first call comes before any entry is overwritten.
-	reused := sync.OnceValue(func() map[line]bool { return withSeveralStarts(entries) })
+	// Only a log with repeated lines needs this map. It is made before a line is dropped, so entries is still intact.
+	reused := sync.OnceValue(func() map[line]bool { return reusedIDs(entries) })
 	for i, e := range entries {
 		if len(kept) > 0 && kept[len(kept)-1].start != e.start {
 			positions = nil
 		}
 		own := line{e.layout, e.identity}
 		switch at, isRepeated := positions[own]; {
-		case !isRepeated || !kept[at].mayGoOn():
+		case !isRepeated || !kept[at].mayBeUnfinished():
 		case e.hasID && !reused()[own]:
 			kept[at] = e
 			b.continued++
@@ -90,8 +91,8 @@ func (b *buffer) withoutEarlierLines(entries []entry) []entry {
 	return kept
 }
 
-// withSeveralStarts finds the lines whose ID is not that of one request, as when a client always sends the same.
-func withSeveralStarts(entries []entry) map[line]bool {
+// reusedIDs finds the lines whose request ID appears with several start times, as when a client always sends the same.
+func reusedIDs(entries []entry) map[line]bool {
 	starts, found := map[line]int64{}, map[line]bool{}
 	for _, e := range entries {
 		own := line{e.layout, e.identity}

@@ -34,7 +34,7 @@ type Chain struct {
 	// AddsClaims is true if generate may have made a JWT provider write its claims to metadata.
 	AddsClaims bool
 
-	// effects remembers what each filter does to headers on any route, while the routes are visited.
+	// effects caches EffectsOf for isSetOnOtherRoutes, which would otherwise read all routes again for each route.
 	effects map[*Filter]*HeaderEffects
 }
 

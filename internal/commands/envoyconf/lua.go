@@ -63,10 +63,11 @@ func scripted(config *yaml.Node, message, header string) (all []change) {
 		if handler == "" {
 			continue
 		}
-		// It is not known when a helper runs. Usually a header is removed first, and then set.
+		// We cannot see when a helper is called. Assume the usual order: it removes before the handler, and sets after it.
 		changes := luaChanges(handler, header)
 		for _, made := range luaChanges(shared, header) {
-			if made.isCertain = false; made.removes {
+			made.isCertain = false
+			if made.removes {
 				changes = slices.Insert(changes, 0, made)
 			} else {
 				changes = append(changes, made)

@@ -29,7 +29,7 @@ type change struct {
 	// value is the format that it sets, if the file has that. overwrites is true if no other value is left then.
 	value      string
 	overwrites bool
-	// expectsValue is true if it depends on the value so far, as a default does. So senders probably have one.
+	// expectsValue is true if it looks at the header first, as ADD_IF_ABSENT does. Then clients probably send it.
 	expectsValue bool
 	// keep says how to keep a credential that a filter removes once it has verified it.
 	keep string

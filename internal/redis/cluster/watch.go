@@ -268,13 +268,13 @@ func (s *Store) nodesToAsk(clients map[string]*nodeClient) []string {
 	known := append(masters, others...)
 	switch {
 	case len(known) > 0:
+		return append(known[:min(len(known), maxAsked-1)], seeds[jitter.Below(len(seeds))])
 	case len(seeds) <= 2*maxAsked:
 		return seeds
-	default: // Each round begins elsewhere, so that any node which works is found.
+	default: // Each round starts at a random seed, so that a node which works is found sooner or later.
 		first := jitter.Below(len(seeds))
 		return slices.Concat(seeds[first:], seeds[:first])[:2*maxAsked]
 	}
-	return append(known[:min(len(known), maxAsked-1)], seeds[jitter.Below(len(seeds))])
 }
 
 // nodeClient asks one node for the topology, one question at a time.
