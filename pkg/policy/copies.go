@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/honestlimit/ratelimit/internal/base/unicode15"
 )
 
 // KeepCopies has s keep the last valid files in a directory, which it creates. Load then starts with those if the
@@ -39,7 +41,7 @@ type copiedFile struct {
 }
 
 func (c *copies) path(name string) string {
-	hash := sha256.Sum256([]byte(name))
+	hash := sha256.Sum256([]byte(unicode15.EscapeNewer(name))) // The name has quoted paths.
 	return filepath.Join(c.dir, short(hash[:])+".gob")
 }
 

@@ -38,11 +38,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/honestlimit/ratelimit/internal/base/unicode15"
 	"github.com/honestlimit/ratelimit/internal/policy/denial"
 	"github.com/honestlimit/ratelimit/internal/policy/fingerprint"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
@@ -297,9 +299,9 @@ func compileDomain(name string, shardBy []string, policies []*Policy, salt []str
 	slices.SortFunc(policies, func(a, b *Policy) int { return cmp.Compare(a.Endpoint.ID, b.Endpoint.ID) })
 	d := &Domain{name: name, shardBy: shardBy, policies: policies, orders: keyOrders(policies)}
 	hash := sha256.New()
-	fmt.Fprintf(hash, "%q %q\n", name, salt)
+	fmt.Fprintln(hash, unicode15.EscapeNewer(fmt.Sprintf("%q %q", name, salt)))
 	for _, p := range policies {
-		fmt.Fprintln(hash, p.fingerprint())
+		fmt.Fprintln(hash, unicode15.EscapeNewer(p.fingerprint()))
 		p.bucket = newBucketKey(p, shardBy)
 		if m := p.Mirror; m != nil {
 			m.bucket = newBucketKey(m, shardBy)
@@ -371,7 +373,7 @@ func newSet(domains map[string]*Domain) *Set {
 	s := &Set{domains: domains}
 	hash := sha256.New()
 	for _, name := range s.Domains() {
-		fmt.Fprintf(hash, "%q %s\n", name, domains[name].version)
+		fmt.Fprintln(hash, unicode15.EscapeNewer(strconv.Quote(name)), domains[name].version)
 	}
 	s.version = short(hash.Sum(nil))
 	return s

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/base/unicode15"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -448,7 +449,7 @@ func (c *compiler) endpointIDs() []string {
 		if count[ids[i]] > 1 || ids[i] == "" {
 			hash := sha256.New()
 			for a := r; a != nil; a = a.above {
-				fmt.Fprintf(hash, "%q %q ", a.Key, a.Value)
+				fmt.Fprint(hash, unicode15.EscapeNewer(fmt.Sprintf("%q %q ", a.Key, a.Value)))
 			}
 			ids[i] += fmt.Sprintf("-%x", hash.Sum(nil)[:4])
 		}

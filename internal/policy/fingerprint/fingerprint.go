@@ -13,6 +13,8 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+
+	"github.com/honestlimit/ratelimit/internal/base/unicode15"
 )
 
 // Of returns the encodings of some values, between spaces. Their structs, slices and maps must have labels if they are
@@ -25,7 +27,7 @@ func Of(values ...any) string {
 		}
 		b = appendValue(b, reflect.ValueOf(value))
 	}
-	return string(b)
+	return unicode15.EscapeNewer(string(b))
 }
 
 func appendValue(b []byte, v reflect.Value) []byte {

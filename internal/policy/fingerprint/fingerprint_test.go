@@ -30,8 +30,24 @@ func TestHashes_AreThoseThatDeployedProxiesCarry(t *testing.T) {
 		}
 		d := set.Domain("shop")
 		if got := [...]string{proxies.Hash(d), proxies.OutageHash(d), d.Version()}; got != want {
-			t.Errorf("hash, outage hash and version are %q, want %q", got, want)
+			t.Errorf("hash, outage hash and version are %q, want %q. %s", got, want, afterARename)
 		}
+	}
+}
+
+const afterARename = "If you have renamed the module, restore the old path in the lines with spec:match.Attached " +
+	`of pkg/policy/labels.go and testdata/labels.txt: see "Releasing" in CONTRIBUTING.md`
+
+// U+1FAE9 is an emoji of Unicode 16. Go 1.26 escapes it in a quoted string, and Go 1.27 does not.
+func TestVersion_IsTheSameWithEveryGo(t *testing.T) {
+	set, err := policy.Parse("policies.yaml", []byte(`{domain: shop, policies: [{endpoint_id: api,
+  descriptor: [{key: mood, value: "\U0001FAE9"}], response: {body: "\U0001FAE9"},
+  fixed_window: {limit: 1, window: 1d}, fail_mode: fail_closed}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := set.Version(), "d1aaa4390480"; got != want {
+		t.Errorf("the version is %s, want %s. %s", got, want, afterARename)
 	}
 }
 

@@ -25,7 +25,7 @@ func TestLabels_AreThoseOfReleasedHashes(t *testing.T) {
 	}
 	if diff := cmp.Diff(strings.Split(strings.TrimSpace(string(text)), "\n"), fingerprint.Labels()); diff != "" {
 		t.Errorf("Add the lines of a new type, or of a new field with IfSet, to testdata/labels.txt. Undo any other "+
-			"change in labels.go, because deployed proxies would look stale (-file +code):\n%s", diff)
+			"change in labels.go, because deployed proxies would look stale (-file +code):\n%s\n%s", diff, afterARename)
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/honestlimit/ratelimit/internal/base/unicode15"
 )
 
 // MaxCombinations bounds the buckets that one request can have in one policy.
@@ -210,7 +212,7 @@ func (k *Key) Normalize(value string) string {
 	case value == "":
 		return ""
 	case !utf8.ValidString(value): // Envoy's metadata could not hold it.
-		return k.fold(strconv.Quote(k.fold(value))) // Quote can write a capital U.
+		return k.fold(unicode15.EscapeNewer(strconv.Quote(k.fold(value)))) // Quote can write a capital U.
 	case k.Source == ClientAddress:
 		return k.Prefixes.ClientOf(value)
 	case strings.Contains(value, "%"): // A value from a request has been decoded, which must not happen twice.

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/honestlimit/ratelimit/internal/base/unicode15"
 )
 
 // Path is the path or path_prefix of an alternative. The zero value covers every path.
@@ -86,9 +88,9 @@ func (p *Path) String() string {
 // text. It ends before the first parameter, and is empty for all paths.
 func (p *Path) Literal() (text string, isPrefix bool) {
 	if before, _, isTemplate := strings.Cut(p.Text, "{"); isTemplate {
-		return strings.ToLower(before[:strings.LastIndexByte(before, '/')]), true
+		return toLower(before[:strings.LastIndexByte(before, '/')]), true
 	}
-	return strings.ToLower(p.Text), p.IsPrefix || !p.IsSet()
+	return toLower(p.Text), p.IsPrefix || !p.IsSet()
 }
 
 // holds tells how sure it is that p covers a path with these readings.
@@ -209,12 +211,16 @@ func appendLower(b []byte, text string) []byte {
 
 func lowerASCII(text string) string { return string(appendLower(make([]byte, 0, len(text)), text)) }
 
-// toLower is strings.ToLower, which is slow for a long text whose case changes often.
+// toLower is like strings.ToLower, and has the same result with every Go.
 func toLower(text string) string {
-	if len(text) > ordinaryBytes && isASCII(text) {
+	switch {
+	case !isASCII(text):
+		return strings.Map(unicode15.ToLower, text)
+	case len(text) > ordinaryBytes: // strings.ToLower is slow for a long text whose case changes often.
 		return lowerASCII(text)
+	default:
+		return strings.ToLower(text)
 	}
-	return strings.ToLower(text)
 }
 
 func isASCII(text string) bool {
