@@ -24,7 +24,7 @@ type checkRequest struct {
 	Domain      string       `json:"domain"`
 	Request     *httpRequest `json:"request"`
 	Descriptors []descriptor `json:"descriptors"`
-	SlotID      whole        `json:"slot_id"`
+	SlotID      slotIDField  `json:"slot_id"`
 	// CanWait promises that the caller waits for the delay in the verdict.
 	CanWait bool `json:"can_wait"`
 }

@@ -18,11 +18,11 @@ import (
 // finishRequest is the body of the call at the end of a request. Usage and Unused are each a number, or an object with
 // a number for each endpoint id. For a sum, that has an object with a number for each term.
 type finishRequest struct {
-	Domain  string `json:"domain"`
-	Receipt string `json:"receipt"`
-	Status  *whole `json:"status"`
-	Usage   any    `json:"usage"`
-	Unused  any    `json:"unused"`
+	Domain  string       `json:"domain"`
+	Receipt string       `json:"receipt"`
+	Status  *statusField `json:"status"`
+	Usage   any          `json:"usage"`
+	Unused  any          `json:"unused"`
 }
 
 // finish ends a request that has got a receipt. It completes even if the client does not wait for it.

@@ -41,6 +41,7 @@ func invalidJSON(name string, content []byte) (_ []Fault, isCutOff bool) {
 	lacksBrace := !bytes.HasSuffix(bytes.TrimSpace(content), []byte("}"))
 	isCutOff = strings.Contains(f.Text, "unexpected end") || int(syntax.Offset) == len(content) && lacksBrace
 	if isCutOff {
+		f.Line, f.Column = lineAndColumn(content, len(content)-1) // The offset depends on the version of Go.
 		f.Text = "the JSON is cut off here: export it again, and rename the file only when it is complete"
 	}
 	return []Fault{f}, isCutOff
