@@ -146,10 +146,11 @@ func TestConsole_AddsUpTrueNumbers(t *testing.T) {
 
 	link := regexp.MustCompile(`href="(lookup\?[^"]*bucket=[^"]*)">Globex`).FindStringSubmatch(page)[1]
 	page += f.shows("/"+html.UnescapeString(link), nil, "Globex <Inc> is within its limits", "800 of 100,000")
+	kit.WantNotLogged(t, f.console, key, "acme")
 	for _, s := range f.replicas {
-		_, summary := s.get(t, "/summary")
-		if all := summary + s.Log() + f.console.Log(); strings.Contains(all+page, key) || strings.Contains(all, "acme") {
-			t.Errorf("a key is on a page, or a name has left the pages:\n%s\n%s", all, page)
+		kit.WantNotLogged(t, s.Process, key, "acme")
+		if _, summary := s.get(t, "/summary"); strings.Contains(summary+page, key) || strings.Contains(summary, "acme") {
+			t.Errorf("a key is on a page, or a name has left the pages:\n%s\n%s", summary, page)
 		}
 	}
 

@@ -17,6 +17,7 @@ import (
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/engine/usage"
 	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
@@ -82,8 +83,9 @@ func TestHTTPAPI_AgreesWithRLSAndBucket(t *testing.T) {
 			t.Errorf("without Redis, %s answers %d %s", path, code, body)
 		}
 	}
-	if _, metrics := s.get(t, "/metrics"); strings.Contains(s.Log()+metrics, "id-") {
-		t.Error("an identity is in the log or the metrics")
+	kit.WantNotLogged(t, s.Process, "id-")
+	if _, metrics := s.get(t, "/metrics"); strings.Contains(metrics, "id-") {
+		t.Error("an identity is in the metrics")
 	}
 }
 

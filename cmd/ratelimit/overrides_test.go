@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // documentedOverrides returns a file with the example of docs/reference/overrides.md, in which nothing expires.
@@ -41,11 +43,13 @@ func TestExplain_ShowsOverridesAndTheirPrecedence(t *testing.T) {
 func TestServe_ShowsNoValueOfAnOverride(t *testing.T) {
 	t.Parallel()
 	s := startServe(t, nil, "--policies", documentedOverrides(t))
-	shown := s.Log()
+	var shown string
 	for _, path := range []string{"/", "/state", "/policies", "/metrics"} {
 		_, body := s.get(t, path)
 		shown += body
 	}
+	kit.Check(t, s.Stop()) // This writes the rest of the log.
+	shown += s.Log()
 	if value := regexp.MustCompile(`globex|abuser|192\.0\.2\.0`).FindString(shown); value != "" || !strings.Contains(shown, "Europe/Berlin") {
 		t.Errorf("the log and the admin port show %q, want the policies without values of overrides", value)
 	}

@@ -104,14 +104,12 @@ const tenant = "tenant-Zx81"
 // search looks for identities and secrets in everything that the service says.
 func (s *service) search(t *testing.T, secrets ...string) {
 	t.Helper()
-	told := map[string]string{"the log": s.Log()}
+	kit.WantNotLogged(t, s.Process, secrets...)
 	for _, page := range []string{"/", "/metrics", "/policies", "/state"} {
-		_, told[page] = s.get(t, page)
-	}
-	for where, text := range told {
+		_, text := s.get(t, page)
 		for _, secret := range secrets {
 			if strings.Contains(text, secret) {
-				t.Errorf("%s shows %q", where, secret)
+				t.Errorf("%s shows %q", page, secret)
 			}
 		}
 	}

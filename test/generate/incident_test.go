@@ -1,7 +1,6 @@
 package generate_test
 
 import (
-	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -29,7 +28,8 @@ func TestIncident_AReloadDeniesAUserAgent(t *testing.T) {
 	s.want("200", "/", "user-agent: curl")
 	s.want("200", "/")
 	s.awaitProxies("mesh", "cannot_enforce", 0)
-	if all := fmt.Sprint(s.service.Lines(nil), s.admin("/state"), s.admin("/metrics")); strings.Contains(all, "secret") {
+	kit.WantNotLogged(t, s.service.Process, "secret")
+	if all := s.admin("/state") + s.admin("/metrics"); strings.Contains(all, "secret") {
 		t.Errorf("the user agent was recorded:\n%s", all)
 	}
 }

@@ -145,8 +145,9 @@ func TestWhatThePlainFormCannotEnforceIsReported(t *testing.T) {
 	if strings.Contains(keys, "scan") {
 		t.Errorf("Redis has a slot: %s", keys)
 	}
+	kit.WantNotLogged(t, s.service.Process, "s3cret")
 	for name, text := range map[string]string{
-		"the log": s.service.Log(), "Redis": keys, "/": s.admin("/"), "/state": s.admin("/state"), "/metrics": s.admin("/metrics"),
+		"Redis": keys, "/": s.admin("/"), "/state": s.admin("/state"), "/metrics": s.admin("/metrics"),
 	} {
 		if strings.Contains(text, "s3cret") {
 			t.Errorf("%s has the query:\n%s", name, text)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
 // file returns a policy file with policies that have these fields, and fail closed unless they say otherwise.
@@ -235,7 +237,8 @@ func TestPathsAndValuesReachNeitherTheLogNorTheAdminPort(t *testing.T) {
 	s.want("200 0, 429", "secret.test/api/secret?secret", "x-tenant: secret")
 	s.want("429", "/api/secret")
 	s.want("200", "/secret")
-	if text := s.service.Log() + s.admin("/state") + s.admin("/metrics") + s.admin("/"); strings.Contains(text, "secret") {
+	kit.WantNotLogged(t, s.service.Process, "secret")
+	if text := s.admin("/state") + s.admin("/metrics") + s.admin("/"); strings.Contains(text, "secret") {
 		t.Errorf("the request shows in:\n%s", text)
 	}
 }

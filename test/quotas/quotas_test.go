@@ -41,7 +41,9 @@ func TestLeases_ShareOneBucketInRedis(t *testing.T) {
 	if !strings.Contains(string(out), " 0 of 60 ") {
 		t.Errorf("ratelimit bucket: %v\n%s", err, out)
 	}
-	seen := kit.Page(t, replicas[0].Admin, "/") + kit.Page(t, replicas[0].Admin, "/metrics") + kit.Page(t, replicas[0].Admin, "/state") + replicas[0].Log()
+	seen := kit.Page(t, replicas[0].Admin, "/") + kit.Page(t, replicas[0].Admin, "/metrics") + kit.Page(t, replicas[0].Admin, "/state")
+	kit.Check(t, replicas[0].Stop()) // This writes the rest of the log.
+	seen += replicas[0].Log()
 	for text, want := range map[string]bool{
 		"Rate Limit Quota Service (RLQS)": true, "RLQS assignment failed": true, "globex": false,
 		`ratelimit_quota_requests_total{domain="mesh",endpoint_id="search",reason="ALLOWED",result="admitted"}`: true,

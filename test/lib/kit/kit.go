@@ -101,6 +101,21 @@ func Start(t testing.TB, c lab.Command) *lab.Process {
 	return p
 }
 
+// WantNotLogged stops a process at the end of the test, and fails if its log has one of the texts. The service writes
+// its log in the background, so a line can be missing until it has stopped.
+func WantNotLogged(t testing.TB, p *lab.Process, texts ...string) {
+	t.Helper()
+	t.Cleanup(func() {
+		t.Helper()
+		Check(t, p.Stop())
+		for _, text := range texts {
+			if strings.Contains(p.Log(), text) {
+				t.Errorf("the log of %s has %q", p.Name(), text)
+			}
+		}
+	})
+}
+
 // Output runs a program to its end, which must be a success, and returns its standard output. It also works in a
 // Cleanup.
 func Output(t testing.TB, program string, args ...string) string {
