@@ -16,8 +16,11 @@ import (
 )
 
 // BenchmarkEnvoy_Instructions counts what the worker of Envoy 1.40 executes for a request, which does not depend on
-// what else the machine does. It fails if the generated filters have become more expensive than their bounds.
+// what else the machine does. It can differ between machines, so each bound is a multiple of the count for a request
+// that the same Envoy proxies without limits.
 func BenchmarkEnvoy_Instructions(b *testing.B) {
+	at := newAddresses(b)
+	unlimited := startCountedEnvoy(b, at, at.fill(edgeConfig)).count(b, ruleSet{}.sendAllowed)
 	for _, c := range []struct {
 		name   string
 		rules  ruleSet
@@ -26,12 +29,12 @@ func BenchmarkEnvoy_Instructions(b *testing.B) {
 		{
 			"one_rule",
 			ruleSet{count: 1, denies: true},
-			map[string]float64{"allowed": 415_000, "denied": 345_000, "no_route": 130_000},
+			map[string]float64{"allowed": 2.78, "denied": 2.32, "no_route": 0.86},
 		},
-		{"ten_fail_open_rules", ruleSet{count: 10, failOpen: true, denies: true}, map[string]float64{"allowed": 465_000}},
+		{"ten_fail_open_rules", ruleSet{count: 10, failOpen: true, denies: true}, map[string]float64{"allowed": 3.08}},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			envoy := startCountedEnvoy(b, c.rules, edgeConfig)
+			envoy := startLimitedEnvoy(b, c.rules, edgeConfig)
 			measure := func(name string, send sender) {
 				b.Run(name, func(b *testing.B) {
 					var got float64
@@ -39,9 +42,10 @@ func BenchmarkEnvoy_Instructions(b *testing.B) {
 						got = envoy.count(b, send)
 					}
 					b.ReportMetric(got, "instructions/request")
+					b.ReportMetric(got/unlimited, "ratio")
 					b.ReportMetric(0, "ns/op")
-					if bound, ok := c.bounds[name]; ok && got > bound {
-						b.Errorf("%.0f instructions for a request, want at most %.0f", got, bound)
+					if bound, ok := c.bounds[name]; ok && got/unlimited > bound {
+						b.Errorf("%.0f instructions for a request, want at most %.2f times %.0f", got, bound, unlimited)
 					}
 				})
 			}
@@ -69,7 +73,7 @@ func BenchmarkEnvoy_SideEffects(b *testing.B) {
 		"guards_the_clusters": {"# FILTER", limiter + rbac, "{cluster: backend}}", chosen},
 	} {
 		b.Run(name, func(b *testing.B) {
-			envoy := startCountedEnvoy(b, rules, strings.NewReplacer(edit...).Replace(edgeConfig), "--deny-before-auth")
+			envoy := startLimitedEnvoy(b, rules, strings.NewReplacer(edit...).Replace(edgeConfig), "--deny-before-auth")
 			for b.Loop() {
 				b.ReportMetric(envoy.count(b, rules.sendAllowed), "instructions/allowed")
 				b.ReportMetric(envoy.count(b, rules.sendDenied), "instructions/denied")
@@ -87,15 +91,24 @@ type countedEnvoy struct {
 	dumps int
 }
 
-func startCountedEnvoy(b *testing.B, rules ruleSet, base string, flags ...string) *countedEnvoy {
-	policyFile := kit.TempFile(b, "policies.yaml", rules.policies())
-	service := kit.Service(b, kit.Address(b), policyFile, kit.Redis(b), "--log-level=error")
-	at := addresses{
+func newAddresses(b *testing.B) addresses {
+	return addresses{
 		edge: kit.Address(b), admin: kit.Address(b),
 		backend: kit.Backend(b, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})),
 	}
+}
+
+// startLimitedEnvoy adds the generated filters to base, and starts a service for them.
+func startLimitedEnvoy(b *testing.B, rules ruleSet, base string, flags ...string) *countedEnvoy {
+	policyFile := kit.TempFile(b, "policies.yaml", rules.policies())
+	service := kit.Service(b, kit.Address(b), policyFile, kit.Redis(b), "--log-level=error")
+	at := newAddresses(b)
 	base = strings.Replace(at.fill(base), "{prefix: /}", "{prefix: /api}", 1)
 	config := kit.Generate(b, kit.Binary(b), policyFile, service.GRPC, base, append(flags, "--envoy-version", "1.40")...)
+	return startCountedEnvoy(b, at, config)
+}
+
+func startCountedEnvoy(b *testing.B, at addresses, config string) *countedEnvoy {
 	out := filepath.Join(b.TempDir(), "out")
 	process := kit.Start(b, lab.Command{Name: "envoy", Path: "valgrind", Args: []string{
 		"--tool=callgrind", "--instr-atstart=no", "--separate-threads=yes", "--callgrind-out-file=" + out,

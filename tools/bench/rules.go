@@ -137,7 +137,7 @@ func (s ruleSet) sendDenied(ctx context.Context, client *http.Client, edge strin
 	return s.send(ctx, client, edge+requestPath, deniedKey, http.StatusTooManyRequests)
 }
 
-// send puts key into each header that a rule reads. Every answer but a 404 must have the x-ratelimit headers.
+// send puts key into each header that a rule reads. With rules, every answer but a 404 needs x-ratelimit headers.
 func (s ruleSet) send(ctx context.Context, client *http.Client, target, key string, status int) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+target, http.NoBody)
 	if err != nil {
@@ -152,7 +152,7 @@ func (s ruleSet) send(ctx context.Context, client *http.Client, target, key stri
 		return err
 	}
 	_, err = io.Copy(io.Discard, resp.Body) // The connection is reused only after this.
-	lacksHeaders := status != http.StatusNotFound && resp.Header.Get("X-Ratelimit-Remaining") == ""
+	lacksHeaders := s.count > 0 && status != http.StatusNotFound && resp.Header.Get("X-Ratelimit-Remaining") == ""
 	if resp.StatusCode != status || lacksHeaders {
 		err = fmt.Errorf("the answer is %s with the headers %v, want %d", resp.Status, resp.Header, status)
 	}

@@ -151,7 +151,7 @@ func testConfig(t *testing.T, redis bool, decisions *buffer) config {
 	envoy := kit.EnvoyBinary(t)
 	program := kit.Binary(t)
 	return config{
-		Dir: t.TempDir(), Envoy: envoy, RateLimit: program, Redis: redis,
+		Dir: filepath.Join(t.TempDir(), "My Projects", "größe"), Envoy: envoy, RateLimit: program, Redis: redis,
 		Policies: filepath.Join(root, "envoy", "policies"), Decisions: decisions,
 	}
 }
