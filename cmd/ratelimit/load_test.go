@@ -171,7 +171,8 @@ func exists(path string) bool {
 func TestLoad_RepairsTheFaultWhenItsTerminalCloses(t *testing.T) {
 	t.Parallel()
 	for _, line := range []string{"%s", "%s 2>&1 | cat"} {
-		term, pid := frozenByLoad(t, line, "--duration 1h --fault-for 50m")
+		// The command sends itself the second SIGHUP, whose time the test cannot choose.
+		term, pid := frozenByLoad(t, line, "--duration 1h --fault-for 50m --fault-end 'kill -HUP $$; echo repairing && touch ended'")
 		term.Close()
 		term.AwaitEnd()
 		if isFrozen, hasEnded := lab.Frozen(pid) == nil, exists(term.Dir+"/ended"); isFrozen || !hasEnded {
