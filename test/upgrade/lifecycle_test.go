@@ -159,6 +159,31 @@ func TestLifeCycle_MendsSideEffectsAndRollsBack(t *testing.T) {
 	c.traffic.Stop(t)
 }
 
+// Up to 0.13.0, the limits went behind a bandwidth_limit.
+func TestLifeCycle_MovesAheadOfABandwidthLimitAndRollsBack(t *testing.T) {
+	t.Parallel()
+	c := newLifeCycle(t, 201)
+	c.plain.listeners = regexp.MustCompile(`(?m)^( *)- \{?name: \S*router`).ReplaceAllString(c.plain.listeners,
+		`$1- {name: throttle, typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.bandwidth_limit.v3.BandwidthLimit, `+
+			"stat_prefix: own, enable_mode: REQUEST, limit_kbps: 500}}\n$0")
+	release := since("cc3b877")[0].program
+	old := c.generate(release, c.plain)
+	mended := c.generate(kit.Binary(t), old)
+	isAhead := func(f files) bool {
+		return strings.Index(f.listeners, "ratelimit.v3.RateLimit") < strings.Index(f.listeners, "name: throttle")
+	}
+	if isAhead(old) || !isAhead(mended) {
+		t.Fatal("only the new output should have the limits ahead of the throttle")
+	}
+	c.start(old)
+	c.traffic.AwaitLimits(t)
+	for _, next := range []files{mended, c.generate(release, mended)} {
+		c.deliver(next)
+		c.traffic.Await(t, 1000)
+	}
+	c.traffic.Stop(t)
+}
+
 func newLifeCycle(t *testing.T, stream uint64) *lifeCycle {
 	c := &lifeCycle{t: t, random: rand.New(rand.NewPCG(*firstSeed, stream)), dir: t.TempDir(), admin: kit.Address(t)}
 	kit.Write(t, c.path("policies.yaml"), "domain: shop\npolicies:\n- "+kit.TrafficPolicy+"\n")

@@ -42,8 +42,7 @@ func holdOf(c Config, onRoute *yaml.Node) *hold {
 		}
 		return &hold{sizeOf(body), true}
 	case "ext_proc":
-		mode := cmp.Or(Get(onRoute, "overrides", "processing_mode"), Get(c.Fields, "processing_mode"))
-		holds = HasValue(Items(Get(mode, "request_body_mode")), "BUFFERED", "2")
+		holds = HasValue(requestBodyMode(c, onRoute), "BUFFERED", "2")
 		if !holds && IsTrue(c.Fields, "allow_mode_override") {
 			return &hold{}
 		}
@@ -68,6 +67,12 @@ func holdOf(c Config, onRoute *yaml.Node) *hold {
 		return nil
 	}
 	return &hold{isCertain: true}
+}
+
+// requestBodyMode returns that of an ext_proc filter on a route.
+func requestBodyMode(c Config, onRoute *yaml.Node) []*yaml.Node {
+	mode := cmp.Or(Get(onRoute, "overrides", "processing_mode"), Get(c.Fields, "processing_mode"))
+	return Items(Get(mode, "request_body_mode"))
 }
 
 func sizeOf(config *yaml.Node) uint64 {
@@ -96,8 +101,8 @@ func holdOfLua(config, onRoute *yaml.Node) (h *hold) {
 	return h
 }
 
-// liftedBodyLimits finds the filters that hold a body behind a stage, unless one ahead of that has a limit as strict.
-func (c Chain) liftedBodyLimits() (harms []Harm) {
+// bodyHarms finds what the stages do to the filters that work on request bodies, on each route.
+func (c Chain) bodyHarms() (harms []Harm) {
 	if c.IsForUpgrades {
 		return nil
 	}
@@ -112,7 +117,7 @@ func (c Chain) liftedBodyLimits() (harms []Harm) {
 			for _, cluster := range route.clusters() {
 				filters = append(slices.Clip(filters), upstream[cluster]...)
 			}
-			for _, h := range liftedOn(v, route, filters) {
+			for _, h := range slices.Concat(liftedOn(v, route, filters), overtakenOn(v, route, c.Filters)) {
 				if routes[h] == nil {
 					harms = append(harms, h)
 				}
@@ -127,7 +132,9 @@ func (c Chain) liftedBodyLimits() (harms []Harm) {
 	for i, h := range harms {
 		if len(routes[h]) < total {
 			harms[i].Problem = "on " + shortened(routes[h], 3) + ", " + h.Problem
-			harms[i].IsCertain = h.IsCertain && !isSelective
+			if isSelective {
+				harms[i].Certainty = min(h.Certainty, Suspected)
+			}
 		}
 	}
 	return harms
@@ -146,6 +153,7 @@ func (c Chain) upstreamFilters() map[string][]*Filter {
 	return byCluster
 }
 
+// liftedOn finds the filters that hold a body behind a stage, unless one ahead of that has a limit as strict.
 func liftedOn(v *virtualHost, route *matcher, filters []*Filter) (harms []Harm) {
 	var (
 		// isPaused is true behind a call of the user's own, which has lifted the limits before any was generated.
@@ -182,7 +190,9 @@ func liftedOn(v *virtualHost, route *matcher, filters []*Filter) (harms []Harm) 
 			case isBehind && (limitAhead == 0 || 0 < h.limit && h.limit < limitAhead):
 				h.isCertain = h.isCertain && isAlwaysRun
 				harm := h.harm(f, next)
-				harm.IsCertain = harm.IsCertain && !isPaused
+				if isPaused {
+					harm.Certainty = Suspected
+				}
 				harms = append(harms, harm)
 			}
 		}
@@ -203,7 +213,8 @@ func floodedTranscoder(f *Filter, config *yaml.Node) []Harm {
 	return []Harm{{
 		Problem: "the filter " + f.Name + " gets all of a body that has arrived while the limits have paused the request, " +
 			"so it can answer 413 to a large one that it has accepted in parts",
-		Remedy: "set max_request_body_size in " + f.Name + " to the largest size that you accept",
+		Remedy:    "set max_request_body_size in " + f.Name + " to the largest size that you accept",
+		Certainty: Suspected,
 	}}
 }
 
@@ -214,7 +225,7 @@ func decompressesRequests(c Config) bool {
 
 // harm describes a filter that holds the body behind a stage, which stands directly ahead of next.
 func (h hold) harm(f, next *Filter) Harm {
-	name, size := "the filter "+f.Name, "the largest size that you accept"
+	name, size := "the filter "+f.Name, anySize
 	if f.cluster != "" {
 		name += " of the cluster " + f.cluster
 	}
@@ -225,15 +236,24 @@ func (h hold) harm(f, next *Filter) Harm {
 	if h.limit > 0 {
 		problem, size = fmt.Sprintf("%s, up to %d bytes,", problem, h.limit), fmt.Sprint(h.limit)
 	}
-	return h.lifted(problem, "put a buffer filter with max_request_bytes of "+size+" ahead of "+next.Name+
-		", but keep it from routes that allow more, from streams and from WebSockets")
+	return h.lifted(problem, bufferRemedy(size, next))
+}
+
+const (
+	anySize         = "the largest size that you accept"
+	afterBodyRemedy = ". Then generate again. See " + BodyReference + ", also for Istio and Envoy Gateway"
+)
+
+func bufferRemedy(size string, next *Filter) string {
+	return "put a buffer filter with max_request_bytes of " + size + " ahead of " + next.Name +
+		", but keep it from routes that allow more, from streams and from WebSockets"
 }
 
 // lifted completes a harm. Without a limit in the file, it only concerns bodies that would have failed anyway.
 func (h hold) lifted(problem, remedy string) Harm {
 	return Harm{
 		Problem:   problem + " after the limits have paused it, so " + LiftedLimitProblem,
-		Remedy:    remedy + ". Then generate again. See " + BodyReference + ", also for Istio and Envoy Gateway",
-		IsCertain: h.isCertain && h.limit > 0,
+		Remedy:    remedy + afterBodyRemedy,
+		Certainty: certainIf(h.isCertain && h.limit > 0, Suspected),
 	}
 }

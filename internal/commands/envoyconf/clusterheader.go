@@ -51,7 +51,7 @@ func (c Chain) exposure(v *virtualHost, routes []string, header string, e *Heade
 			"gRPC port of the service", shortened(routes, 3), Generated, header),
 		Remedy: fmt.Sprintf("put this route first in its virtual host: {match: {prefix: /, headers: [{name: %q, "+
 			"string_match: {contains: %s}}]}, direct_response: {status: 503}}", header, Generated),
-		IsCertain: !mayBeTrusted,
+		Certainty: certainIf(!mayBeTrusted, Suspected),
 	}
 }
 

@@ -41,6 +41,8 @@ type Filter struct {
 	configs []Config
 	// isStage is true for a generated filter that describes requests to the service.
 	isGenerated, isStage bool
+	// isFirewall is true for code that is known to read request bodies.
+	isFirewall bool
 	// cluster is that of an upstream filter.
 	cluster string
 	// rules are those of jwt_authn.
@@ -52,7 +54,6 @@ type Credential struct{ Header, Remedy string }
 
 // The words in which both commands report a filter that disturbs the limits from either side.
 const (
-	SheddingProblem  = "takes the 503s of fail_closed for failures of the backend, and rejects other requests too"
 	ErrorPageProblem = "fetches an error page as a second request, which counts too"
 	ErrorPageRemedy  = "add the page's path to except in the policies that cover it, or use a local response"
 )
@@ -123,6 +124,7 @@ func newFilter(element *yaml.Node, configs []Config) *Filter {
 	f.Buffers = f.Is("buffer")
 	f.Sheds = f.Is("admission_control")
 	f.HidesCode = f.Is(hidingCode...)
+	f.isFirewall = f.HidesCode && IsFirewall(element)
 	for _, c := range configs {
 		switch c.Kind {
 		case "aws_lambda", "aws_request_signing", "credential_injector":

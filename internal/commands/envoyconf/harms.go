@@ -14,8 +14,26 @@ import (
 // Harm is a way in which the generated configuration changes what the user's own does, or is defeated by it.
 type Harm struct {
 	Problem, Remedy string
-	// IsCertain is true if the file shows it. Otherwise it depends on code, routes or settings that are elsewhere.
-	IsCertain bool
+	Certainty       Certainty
+}
+
+// Certainty says how well a file shows a harm. A greater value is more certain.
+type Certainty int
+
+const (
+	// Guessed means that most such files are unharmed. Both generate and lint print a note.
+	Guessed Certainty = 1 + iota
+	// Suspected means that it depends on code, routes or settings that are elsewhere. Only generate warns.
+	Suspected
+	// Certain means that the file shows it. Both warn.
+	Certain
+)
+
+func certainIf(isShown bool, otherwise Certainty) Certainty {
+	if isShown {
+		return Certain
+	}
+	return otherwise
 }
 
 // Chain is a list of HTTP filters, with what belongs to it.
@@ -40,7 +58,7 @@ type Chain struct {
 
 // Harms returns what the generated filters change for the user's filters and logs.
 func (c Chain) Harms() []Harm {
-	return slices.Concat(c.liftedBodyLimits(), c.sharedAnswers(), c.loggedSecrets(), c.replacedHeaders())
+	return slices.Concat(c.bodyHarms(), c.sharedAnswers(), c.loggedSecrets(), c.replacedHeaders())
 }
 
 // behindFirstStage returns the user's filters that can find an answer of the service in the metadata.
@@ -70,8 +88,8 @@ func (c Chain) sharedAnswers() (harms []Harm) {
 		if f.isGenerated || !slices.ContainsFunc(f.configs, shares) {
 			continue
 		}
-		harm := Harm{IsCertain: true, Remedy: "give " + f.Name + " a metadata_namespace (Envoy 1.39 or newer), and read " +
-			"its answers there. Or move its limits into your policies, and remove it"}
+		harm := Harm{Certainty: Certain, Remedy: "give " + f.Name + " a metadata_namespace (Envoy 1.39 or newer), and " +
+			"read its answers there. Or move its limits into your policies, and remove it"}
 		switch guard := c.decisionReader(); {
 		case guard != nil:
 			harm.Problem = "so the filter " + guard.Name + " takes their decision for its own, and passes uncounted requests"
@@ -80,7 +98,7 @@ func (c Chain) sharedAnswers() (harms []Harm) {
 		default:
 			harm.Problem = "so if it calls this service too, a rule on its decision can pass uncounted requests, " +
 				"and its slots can leak"
-			harm.IsCertain = false
+			harm.Certainty = Suspected
 		}
 		harm.Problem = "the filter " + f.Name + " shares the metadata " + Answers + " with the generated filters, " +
 			harm.Problem
@@ -120,12 +138,12 @@ func (c Chain) loggedSecrets() (harms []Harm) {
 		problem := "the gRPC access log " + GetText(log, "name") + " " + LogProblem
 		hasCookies := slices.Contains(HeaderNames(FindAll(log, "additional_request_headers_to_log")), "cookie")
 		if cookies := c.pickedCookies(); cookies != nil && !hasCookies {
-			harms = append(harms, Harm{problem + "the cookie " + shortened(cookies, 3), LogRemedy, true})
+			harms = append(harms, Harm{problem + "the cookie " + shortened(cookies, 3), LogRemedy, Certain})
 		}
 		if c.AddsClaims {
 			isOurs := func(p Provider) bool { return p.Key() == Generated }
 			isCertain := slices.ContainsFunc(ProvidersOf(c.Filters), isOurs)
-			harms = append(harms, Harm{problem + "every claim of a JWT", LogRemedy, isCertain})
+			harms = append(harms, Harm{problem + "every claim of a JWT", LogRemedy, certainIf(isCertain, Suspected)})
 		}
 	}
 	return harms
@@ -169,7 +187,7 @@ func (c Chain) replacedHeaders() (harms []Harm) {
 		if isEnabled(f.Node) || slices.ContainsFunc(FindAll(c.Routes, f.Name), isEnabled) {
 			problem := "a denial by the filter " + f.Name + " " + ReplacedHeadersProblem
 			remedy := ReplacedHeadersRemedy + ". For a plain Envoy, it is enough to generate again with --into"
-			harms = append(harms, Harm{problem, remedy, c.Domain != nil})
+			harms = append(harms, Harm{problem, remedy, certainIf(c.Domain != nil, Suspected)})
 		}
 	}
 	return harms

@@ -76,6 +76,8 @@ func TestEnvoyGateway_WarnsOfSideEffects(t *testing.T) {
 	)
 	judges := ownPolicy("SecurityPolicy", "s", orders+"extAuth: {bodyToExtAuth: {maxRequestBytes: 4096}}")
 	buffer := func(fields string) string { return ownPolicy("BackendTrafficPolicy", "b", fields) }
+	buffered := buffer(orders + "requestBuffer: {limit: 4Ki}")
+	extension := func(fields string) string { return ownPolicy("EnvoyExtensionPolicy", "e", orders+fields) }
 	for _, c := range []struct{ fields, objects, want, unwanted string }{
 		{quietly, judges + ownPolicy("EnvoyPatchPolicy", "p", guard), "", ""},
 		{beforeAuth, judges, lifted + "4096", ""},
@@ -85,7 +87,12 @@ func TestEnvoyGateway_WarnsOfSideEffects(t *testing.T) {
 		{beforeAuth, judges + buffer("targetRefs: [{kind: Gateway, name: a}], requestBuffer: {limit: 4Ki}"), moved, lifted},
 		{beforeAuth, ownPolicy("EnvoyExtensionPolicy", "e", "lua: [{type: Inline}]"), lifted + "the largest", ""},
 		{beforeAuth, ownPolicy("EnvoyExtensionPolicy", "e", "extProc: [{processingMode: {request: {body: Buffered}}}]"), lifted, ""},
-		{beforeAuth, ownPolicy("EnvoyExtensionPolicy", "e", "extProc: [{processingMode: {request: {body: Streamed}}}]"), "", ""},
+		{beforeAuth, ownPolicy("EnvoyExtensionPolicy", "e", "extProc: [{processingMode: {request: {body: Streamed}}}]"), "can get lost", "413"},
+		{quietly, extension("extProc: [{processingMode: {request: {body: Streamed}}}]") + buffered, "", ""},
+		{quietly, extension("extProc: [{processingMode: {request: {body: FullDuplexStreamed}}}]") + buffered, "no safe cure", ""},
+		{quietly, extension("wasm: [{name: Coraza}]"), "pass unread: " + lifted + "the largest size that you accept, which blocks WebSockets", ""},
+		{quietly, extension("wasm: [{name: Coraza}]") + buffered, "", ""},
+		{quietly, extension("wasm: [{name: other}]"), "", ""},
 		{beforeAuth, ownPolicy("EnvoyPatchPolicy", "p", guard), "can pass uncounted requests", ""},
 		{
 			"match: {}, per: {s: {cookie: sid}}, fail_mode: fail_closed",

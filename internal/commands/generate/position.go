@@ -9,8 +9,6 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
-	"github.com/honestlimit/ratelimit/pkg/limit"
-	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // latePosition returns how many of the user's filters go ahead of the late stage: all up to the first cache or signer.
@@ -24,6 +22,16 @@ func (c *chain) latePosition(own []*userFilter) int {
 		}
 	}
 	return len(own)
+}
+
+// withoutFinalThrottles drops the bandwidth limits for requests from the end of the filters ahead of the late stage.
+// The stage would cut the bodies that they delay, and they set nothing that a policy reads.
+func (m *manager) withoutFinalThrottles(ahead []*userFilter) []*userFilter {
+	routes, _ := m.routes()
+	for len(ahead) > 0 && ahead[len(ahead)-1].ThrottlesRequests(routes) {
+		ahead = ahead[:len(ahead)-1]
+	}
+	return ahead
 }
 
 // withResponseReaders returns the late stage and the user's filters behind it. The filter that reads the response goes
@@ -92,13 +100,12 @@ func (c *chain) warnOfSigners(l *listener, ahead []*userFilter) {
 
 // warnOfSideEffects names the filters that get in the way of the limits on either side of them.
 func (c *chain) warnOfSideEffects(l *listener, m *manager, own []*userFilter) {
-	failsClosed := slices.ContainsFunc(c.rules, func(r *policy.Policy) bool { return fails(r, limit.FailClosed) })
 	routes, _ := m.routes()
 	for _, f := range own {
 		name := fmt.Sprintf("the filter %s of %v", f.Name, l)
-		if failsClosed && f.Sheds {
-			c.warn("in an outage, %s %s: move it to the upstream http_filters of the backend's cluster",
-				name, envoyconf.SheddingProblem)
+		if f.Sheds {
+			c.warn("%s takes denials of gRPC calls, and the 503s of fail_closed, for failures of the backend, and rejects "+
+				"other requests too: move it to the upstream http_filters of the backend's cluster", name)
 		}
 		if f.Is("custom_response") && (hasRedirectPolicy(f.Node) || hasRedirectPolicy(routes)) {
 			c.warnOfErrorPage(name)

@@ -14,6 +14,7 @@ import (
 func withKinds(kinds string) string {
 	fields := map[string]string{
 		"jwt_authn":       ", providers: {a: {issuer: a}}",
+		"bandwidth_limit": ", enable_mode: REQUEST",
 		"header_mutation": ", mutations: {request_mutations: [{append: {header: {key: X-Tenant}}}]}",
 		"custom_response": `, action: {typed_config: {"@type": envoy.extensions.http.custom_response.redirect_policy.v3.RedirectPolicy}}`,
 	}
@@ -48,7 +49,11 @@ func TestInto_PutsTheLimitsAheadOfCachesAndSigners(t *testing.T) {
 			"replaces the header authorization",
 		},
 		{quietly, "admission_control", "admission_control late", "rejects other requests"},
-		{byTenant, "admission_control", "admission_control late", ""},
+		{byTenant, "admission_control", "admission_control late", "denials of gRPC calls"},
+		{quietly, "jwt_authn bandwidth_limit", "jwt_authn late bandwidth_limit", ""},
+		{beforeAuth, "bandwidth_limit bandwidth_limit", ".early late bandwidth_limit bandwidth_limit", ""},
+		{quietly, "bandwidth_limit cache cors", "late bandwidth_limit cache cors", "move user.cors ahead of user.cache"},
+		{quietly, "bandwidth_limit cors", "bandwidth_limit cors late", "move user.bandwidth_limit directly ahead of the router"},
 		{quietly, "custom_response", "custom_response late", "as a second request"},
 	} {
 		out, warnings := intoRun{fields: c.fields}.on(t, withKinds(c.kinds))
@@ -64,6 +69,23 @@ func TestInto_PutsTheLimitsAheadOfCachesAndSigners(t *testing.T) {
 			t.Errorf("%s with %s: got %s, want %s", c.kinds, c.fields, got, c.order)
 		}
 		wantWarning(t, c.kinds, warnings, c.warning)
+	}
+}
+
+func TestInto_PutsTheLimitsAheadOfABandwidthLimitOnlyForRequests(t *testing.T) {
+	for _, c := range []struct {
+		own, onRoute string
+		isAhead      bool
+	}{
+		{"RESPONSE", "RESPONSE", false},
+		{"DISABLED", "REQUEST", true},
+		{"REQUEST_AND_RESPONSE", "DISABLED", true},
+	} {
+		out := mustInsert(t, quietly, strings.NewReplacer("REQUEST", c.own, "route: {",
+			"typed_per_filter_config: {user.bandwidth_limit: {enable_mode: "+c.onRoute+"}}, route: {").Replace(withKinds("bandwidth_limit")))
+		if got := strings.Index(out, "ratelimit.v3.RateLimit") < strings.Index(out, "name: user.bandwidth_limit"); got != c.isAhead {
+			t.Errorf("%+v: the limits are ahead: %t", c, got)
+		}
 	}
 }
 

@@ -176,6 +176,7 @@ func (l *linter) upgrades(of *listener, routes []*route) {
 			continue
 		}
 		chain := *of
+		chain.isForUpgrades = true
 		chain.name, chain.manager = u.GetUpgradeType()+" upgrades of "+of.name, proto.CloneOf(of.manager)
 		chain.manager.HttpFilters, chain.manager.UpgradeConfigs = u.GetFilters(), nil
 		if !l.listener(&chain) {

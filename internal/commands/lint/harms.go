@@ -25,7 +25,7 @@ func (l *linter) harms(of *listener, routes []*route) {
 		return a.AsText().Source == match.Claim
 	})
 	for n, filters := range l.filterLists(of) {
-		chain.Filters, chain.IsForUpgrades = filters, n > 0
+		chain.Filters, chain.IsForUpgrades = filters, n > 0 || of.isForUpgrades
 		providers := envoyconf.ProvidersOf(filters)
 		chain.AddsClaims = readsClaims && slices.ContainsFunc(providers, envoyconf.Provider.MayHaveOurKey)
 		l.addHarms("side-effect", of, chain.Harms())
@@ -64,7 +64,7 @@ func (c *config) chainOf(of *listener) envoyconf.Chain {
 func (l *linter) addHarms(check string, of *listener, harms []envoyconf.Harm) {
 	for _, h := range harms {
 		r := report.Result{Check: check, Status: report.Pass, Where: []string{of.name}, Reason: h.Problem, Remedy: h.Remedy}
-		if h.IsCertain {
+		if h.Certainty == envoyconf.Certain {
 			r.Status = report.Warn
 		}
 		l.results.Add(r)

@@ -34,6 +34,7 @@ func TestRun_WarnsOfASideEffectOnlyIfTheFileShowsIt(t *testing.T) {
 		"a partial body":                     {early, authz(limited + ", allow_partial_message: true"), "", "", ""},
 		"off for all routes":                 {early, authz(limited), off, "", ""},
 		"a buffer ahead":                     {early, buffer("4096") + authz(limited), "", "", ""},
+		"WebSockets without that buffer":     {early, buffer("4096") + authz(limited), "", "upgrade_configs: [{upgrade_type: websocket, filters: [" + authz(limited) + filter("router.v3.Router", "") + "]}],", ""},
 		"a larger buffer ahead":              {early, buffer("5000") + authz(limited), "", "", "warn"},
 		"a buffer behind":                    {early, jwt + buffer("4096"), "", "", "warn"},
 		"behind another call":                {early, filter("ext_authz.v3.ExtAuthz", "") + buffer("4096"), "", "", "pass"},

@@ -58,7 +58,8 @@ func (l *linter) behindLateStage(r *route, s stage, where string) {
 func (l *linter) sideEffects(r *route, s stage, where string) {
 	for _, f := range r.filters {
 		if f.Sheds && l.mayFailClosed(s) {
-			l.warn("position/shedding", where, "in an outage, "+f.GetName()+" "+envoyconf.SheddingProblem)
+			l.warn("position/shedding", where, "in an outage, "+f.GetName()+
+				" takes the 503s of fail_closed for failures of the backend, and rejects other requests too")
 		}
 		if r.mentions(f, ".custom_response.redirect_policy.") {
 			l.warn("position/error-page", where, f.GetName()+" "+envoyconf.ErrorPageProblem)

@@ -74,6 +74,8 @@ type listener struct {
 	ipv6 bool
 	// partial: only patches or a fragment of the listener are known. There are more filters and routes.
 	partial bool
+	// isForUpgrades: it is a copy that has the filters of an element of upgrade_configs.
+	isForUpgrades bool
 }
 
 // Size limits of a file. JSON may be larger, because the dump of a mesh is, and parsing it takes less memory.

@@ -142,3 +142,20 @@ func Upload(t testing.TB, conn net.Conn, path string, size int, headers ...strin
 	defer response.Body.Close()
 	return response.StatusCode
 }
+
+// UploadInParts sends a chunked POST with two parts, runs a function between them, and closes the connection.
+func UploadInParts(t testing.TB, conn net.Conn, path, first string, between func(), second string) Reply {
+	t.Helper()
+	defer conn.Close()
+	Check(t, conn.SetDeadline(time.Now().Add(labtest.Timeout)))
+	const start = "POST %s HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n%x\r\n%s\r\n"
+	_, err := fmt.Fprintf(conn, start, path, len(first), first)
+	Check(t, err)
+	between()
+	_, err = fmt.Fprintf(conn, "%x\r\n%s\r\n0\r\n\r\n", len(second), second)
+	Check(t, err)
+	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	Check(t, err)
+	defer response.Body.Close()
+	return Reply{Status: response.StatusCode, Header: response.Header}
+}

@@ -53,6 +53,7 @@ func TestGenerated(t *testing.T) {
 	t.Run("a removed API key counts", testAPIKey)
 	t.Run("before_auth counts rejected requests", p.testBeforeAuth)
 	t.Run("before_auth lifts no size limit", testSizeLimit)
+	t.Run("a bandwidthLimit cuts no body", p.testBandwidthLimit)
 	t.Run("running", testRunning)
 	t.Run("max_delay paces a burst through two Gateways", testMaxDelay)
 	t.Run("parameters, cookies and response headers", testExport)
@@ -376,6 +377,23 @@ func testSizeLimit(t *testing.T) {
 		if got := kit.Upload(t, conn, "/orders", size); got != want {
 			t.Errorf("a body of %d bytes gets %d, want %d", size, got, want)
 		}
+	}
+}
+
+// Only one listener has that filter, and the others get the same patches.
+func (p *patched) testBandwidthLimit(t *testing.T) {
+	conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", edge.port))
+	kit.Check(t, err)
+	got := kit.UploadInParts(t, conn, "/upload", strings.Repeat("a", 30999), func() {}, "a")
+	if size := got.Header.Get("x-size"); got.Status != http.StatusOK || size != "31000" {
+		t.Errorf("got %d, and the backend has %s of 31000 bytes", got.Status, size)
+	}
+	throttled := 0
+	for _, file := range p.admins {
+		throttled += kit.Stat(t, strings.TrimSpace(kit.Read(t, file)), ".*http_bandwidth_limit.request_enabled")
+	}
+	if throttled != 1 {
+		t.Errorf("a filter has throttled a request %d times, want once", throttled)
 	}
 }
 

@@ -152,6 +152,8 @@ func startBackend(t *testing.T) {
 	t.Helper()
 	backend := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		kit.NoteArrival(w)
+		size, _ := io.Copy(io.Discard, r.Body)
+		w.Header().Set("x-size", fmt.Sprint(size))
 		w.Header().Set("x-usage", r.Header.Get("x-usage"))
 		if r.Header.Get("x-hold") != "" { // The response stays open until the client leaves.
 			_ = http.NewResponseController(w).Flush()

@@ -71,6 +71,7 @@ spec:
   - {name: key, matches: [{path: {value: /key}}], backendRefs: *backend}
   - {name: global, matches: [{path: {value: /global}}], backendRefs: *backend}
   - {name: local, matches: [{path: {value: /local}}], backendRefs: *backend}
+  - {name: upload, matches: [{path: {value: /upload}}], backendRefs: *backend}
   - {name: override, matches: [{path: {value: /limited/override}}], backendRefs: *backend}
 ---
 apiVersion: gateway.envoyproxy.io/v1alpha1
@@ -108,6 +109,13 @@ spec:
   - {match: {statusCodes: [{type: Value, value: 403}]}, response: {body: {type: Inline, inline: forbidden}}}
   - {match: {statusCodes: [{type: Value, value: 429}]}, response: {body: {type: Inline, inline: slow down}}}
   - {match: {statusCodes: [{type: Value, value: 503}]}, response: {body: {type: Inline, inline: come back later}}}
+---
+apiVersion: gateway.envoyproxy.io/v1alpha1
+kind: BackendTrafficPolicy
+metadata: {name: upload, namespace: default}
+spec:
+  targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: edge, sectionName: upload}]
+  bandwidthLimit: {request: {limit: {value: 20Ki, unit: Second}}}
 ---
 # A patch of the user's that sets all of local_reply_config. Its name sorts behind that of the generated one.
 apiVersion: gateway.envoyproxy.io/v1alpha1

@@ -1,0 +1,65 @@
+package lint_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/honestlimit/ratelimit/internal/commands/generate"
+)
+
+func TestRun_NamesTheFiltersThatTheLimitsOvertake(t *testing.T) {
+	filter := func(kind, fields string) string {
+		name, _, _ := strings.Cut(kind, ".")
+		return "{name: " + name + ", typed_config: {" + httpType + kind + ", " + fields + "}}, "
+	}
+	processor := func(mode, more string) string {
+		return filter("ext_proc.v3.ExternalProcessor", "processing_mode: {request_body_mode: "+mode+"}, "+more)
+	}
+	var (
+		buffer   = filter("buffer.v3.Buffer", "max_request_bytes: 4096")
+		firewall = filter("wasm.v3.Wasm", "config: {name: Coraza}")
+		throttle = filter("bandwidth_limit.v3.BandwidthLimit", "stat_prefix: a, enable_mode: REQUEST")
+		cors     = filter("cors.v3.Cors", "")
+	)
+	const setting = `{"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, `
+	set := load(t, "{domain: mesh, policies: [{endpoint_id: a, match: {}, token_bucket: {rate: 1/s}, fail_mode: fail_closed}]}")
+	// Want has what generate prints, and the status in lint.
+	for name, c := range map[string]struct{ filters, onHost, want string }{
+		"a firewall":          {firewall, "", "warning warn"},
+		"other Wasm":          {filter("wasm.v3.Wasm", ""), "", "note pass"},
+		"a buffer ahead":      {buffer + firewall, "", ""},
+		"a buffer behind":     {firewall + buffer, "", "warning warn"},
+		"the buffer is off":   {buffer + firewall, "buffer: " + setting + "disabled: true}", "warning warn"},
+		"the firewall is off": {firewall, "wasm: " + setting + "disabled: true}", ""},
+		"a streamed body":     {processor("STREAMED", ""), "", "warning warn"},
+		"a buffer for that":   {buffer + processor("STREAMED", ""), "", ""},
+		"an observer":         {processor("STREAMED", "observability_mode: true"), "", ""},
+		"only headers":        {processor("NONE", ""), "", ""},
+		"a route streams":     {processor("NONE", ""), `ext_proc: {"@type": x.Y, overrides: {processing_mode: {request_body_mode: STREAMED}}}`, "warning warn"},
+		"full duplex":         {buffer + processor("FULL_DUPLEX_STREAMED", ""), "", "warning pass"},
+		"a throttle last":     {cors + throttle, "", ""},
+		"a throttle earlier":  {buffer + throttle + cors, "", "warning warn"},
+		"a route enables it":  {throttle + cors, "bandwidth_limit: " + setting + "is_optional: true}", "warning warn"},
+		"only responses":      {throttle + cors, `bandwidth_limit: {"@type": x.Y, stat_prefix: a, enable_mode: RESPONSE}`, ""},
+	} {
+		g, _ := generate.New(set.Domain("mesh"), generate.Config{Host: "ratelimit", Port: 8081})
+		file, err := g.Into([]byte(edited(t, sound, "{name: limits, "+limiter+"}, ", c.filters,
+			"routes: [", "typed_per_filter_config: {"+c.onHost+"}, routes: [")), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for word, texts := range map[string][]string{"warning": g.Warnings, "note": g.Notes} {
+			if strings.Contains(strings.Join(texts, "\n"), "ahead of the limits, where parts") {
+				got = append(got, word)
+			}
+		}
+		found, err := run(t, set, file)
+		for _, r := range found.Results {
+			got = append(got, r.Status.String())
+		}
+		if err != nil || strings.Join(got, " ") != c.want {
+			t.Errorf("%s: got %q, want %q: %v %+v", name, got, c.want, err, found.Results)
+		}
+	}
+}
