@@ -71,6 +71,7 @@ func drawNeighborhood(seed uint64) *neighborhood {
 	for i, fields := range n.policies {
 		n.policies[i] = fmt.Sprintf("{endpoint_id: p%d, %s, fail_mode: %s}", i, fields, oneOf(d, "fail_open", "fail_closed"))
 	}
+	n.addStreamingFilters(dice{rand.New(rand.NewPCG(seed, 2))})
 	n.visits = drawVisits(d, n)
 	return n
 }
@@ -102,6 +103,25 @@ func drawFilters(d dice, hasJWT bool) []neighbor {
 		all = append(all, signer)
 	}
 	return all
+}
+
+// addStreamingFilters puts them anywhere ahead of the user's own calls. Such a call harms them just as ours does, so
+// the listener that is compared has their remedies too.
+func (n *neighborhood) addStreamingFilters(d dice) {
+	for _, added := range some(d, 4, firewall, throttle) {
+		last := slices.IndexFunc(n.filters, func(f neighbor) bool { return f.calls || f == signer })
+		if last < 0 {
+			last = len(n.filters)
+		}
+		n.filters = slices.Insert(n.filters, oneOf(d, last, d.IntN(last+1)), added)
+	}
+}
+
+// waitsForBodies tells whether a filter may keep back the headers of a request until its body is complete.
+func (n *neighborhood) waitsForBodies() bool {
+	return slices.ContainsFunc(n.filters, func(f neighbor) bool {
+		return (f.limit > 0 && f != firewall) || strings.Contains(f.fields, "with_request_body")
+	})
 }
 
 func script(name, code string, limit int) neighbor {
@@ -167,6 +187,11 @@ var (
 		local body = h:body()
 		if body and body:getBytes(0, body:length()):find("forbidden") then h:respond({[":status"] = "422"}, "") end
 	end`, bufferSize)
+	// firewall passes the headers on, collects the body, and denies one that has "!".
+	firewall = neighbor{name: "firewall", kind: "wasm.v3.Wasm", limit: bufferSize, fields: `
+		config: {vm_config: {runtime: envoy.wasm.runtime.v8, code: {local: {filename: testdata/scanner.wasm}}}}`}
+	throttle = neighbor{name: "throttle", kind: "bandwidth_limit.v3.BandwidthLimit", fields: `
+		stat_prefix: own, enable_mode: REQUEST, limit_kbps: 500`}
 	jsonReader = neighbor{
 		name: "json", kind: "json_to_metadata.v3.JsonToMetadata", limit: bufferSize,
 		fields: "request_rules: {rules: [{selectors: [{key: none}], on_missing: {metadata_namespace: script, key: json, value: read}}]}",

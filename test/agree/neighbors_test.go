@@ -42,7 +42,7 @@ func TestNeighbors(t *testing.T) {
 	total := tally{}
 	for first, end := *firstSeed, *firstSeed+*neighborhoodCount; first < end; first += defaultNeighborhoods {
 		t.Run(fmt.Sprint(first), func(t *testing.T) {
-			s := newStreet(t, first, min(first+defaultNeighborhoods, end), total)
+			s := newStreet(t, drawNeighborhoods(first, min(first+defaultNeighborhoods, end)), total)
 			files := s.filesOf(func(n *neighborhood) string { return s.mend(t, n) })
 			before := s.serve(t, s.filesOf(s.original))
 			for name, after := range map[string]map[string]record{
@@ -67,9 +67,12 @@ func TestNeighbors_FindKnownFaults(t *testing.T) {
 	if testing.Short() {
 		t.Skip("needs Envoy")
 	}
-	s := newStreet(t, 1, 1+defaultNeighborhoods, tally{})
+	s := newStreet(t, drawNeighborhoods(1, 1+defaultNeighborhoods), tally{})
 	for _, n := range s.all { // With a larger body, a request can hang, which takes long to find.
 		n.visits = slices.DeleteFunc(n.visits, func(v visit) bool { return v.size > bufferSize/2 || v.size == 0 && v.path != "/admin" })
+		// So can one whose body is cut. TestBodies finds those faults.
+		n.visits = slices.DeleteFunc(n.visits, func(v visit) bool { return v.timing != "" })
+		n.filters = slices.DeleteFunc(n.filters, func(f neighbor) bool { return f == firewall || f == throttle })
 	}
 	before := s.serve(t, s.filesOf(s.original))
 	after := s.serve(t, s.filesOf(func(n *neighborhood) string {
@@ -100,7 +103,14 @@ type street struct {
 	tally               tally
 }
 
-func newStreet(t *testing.T, first, end uint64, counts tally) *street {
+func drawNeighborhoods(first, end uint64) (all []*neighborhood) {
+	for seed := first; seed < end; seed++ {
+		all = append(all, drawNeighborhood(seed))
+	}
+	return all
+}
+
+func newStreet(t *testing.T, all []*neighborhood, counts tally) *street {
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	s := &street{
 		witness: newWitness(t), addresses: map[*neighborhood]string{}, dir: t.TempDir(), admin: kit.Address(t), tally: counts,
@@ -111,13 +121,12 @@ func newStreet(t *testing.T, first, end uint64, counts tally) *street {
 		s.tokens[name] = must(issuer.Sign(map[string]any{"iss": name, "sub": name + "-1", "role": "admin", "email": secretClaim}))
 	}
 	kit.Write(t, filepath.Join(s.dir, "policies", "own.yaml"), ownPolicies)
-	for seed := first; seed < end; seed++ {
-		n := drawNeighborhood(seed)
+	for _, n := range all {
 		s.all, s.addresses[n] = append(s.all, n), kit.Address(t)
-		kit.Write(t, s.policyFile(n), fmt.Sprintf("{domain: seed%d, policies: [%s]}", seed, strings.Join(n.policies, ", ")))
+		kit.Write(t, s.policyFile(n), fmt.Sprintf("{domain: seed%d, policies: [%s]}", n.seed, strings.Join(n.policies, ", ")))
 	}
 	service := labtest.NewService(t, lab.ServiceConfig{Flags: []string{"--policies", filepath.Join(s.dir, "policies"), kit.Budget(kit.RedisTimeout)}})
-	slow := labtest.NewProxy(t, "tcp", service.GRPC)
+	slow := labtest.NewProxy(t, "tcp", s.schedules.relay(t, service.GRPC))
 	slow.Delay(serviceDelay)
 	s.service = slow.Addr()
 	return s
@@ -154,15 +163,21 @@ func (s *street) original(n *neighborhood) string {
 	for _, route := range n.routes {
 		routes = append(routes, oneLine(route))
 	}
+	clusters := map[string]string{
+		"backend": kit.SocketAddress(s.http), "health": kit.SocketAddress(s.grpc), "grpc": kit.SocketAddress(s.grpc),
+		"service": kit.SocketAddress(s.service),
+	}
+	for _, inner := range s.all {
+		if inner.visits == nil { // It gets its requests from another listener.
+			clusters[fmt.Sprint("seed", inner.seed)] = kit.SocketAddress(s.addresses[inner])
+		}
+	}
 	var file strings.Builder
 	must(0, neighborsFile.Execute(&file, map[string]any{
 		"Name": fmt.Sprint("seed", n.seed), "Admin": kit.SocketAddress(s.admin), "Address": kit.SocketAddress(s.addresses[n]),
 		"BufferSize": bufferSize, "Replies": oneLine(n.replies), "HasGRPCLog": n.hasGRPCLog, "Filters": filters,
 		"UpgradeFilters": ofUpgrades, "Routes": routes, "OffForStreams": "{" + strings.Join(notForStreams, ", ") + "}",
-		"Clusters": map[string]string{
-			"backend": kit.SocketAddress(s.http), "health": kit.SocketAddress(s.grpc), "grpc": kit.SocketAddress(s.grpc),
-			"service": kit.SocketAddress(s.service),
-		},
+		"Clusters": clusters,
 	}))
 	return strings.ReplaceAll(file.String(), "$TYPE", "type.googleapis.com/envoy.extensions")
 }
@@ -181,7 +196,7 @@ func (s *street) generate(t *testing.T, n *neighborhood) (config string, warning
 	kit.Check(t, err)
 	config, err = g.Into([]byte(s.original(n)), nil)
 	kit.Check(t, err)
-	return config, g.Warnings
+	return config, slices.Concat(g.Warnings, g.Notes)
 }
 
 func removed(t *testing.T, config string) string {
@@ -236,6 +251,14 @@ var remedies = []struct {
 			name: fmt.Sprint("buffer", len(n.filters)), kind: "buffer.v3.Buffer", fields: fmt.Sprint("max_request_bytes: ", size), limit: size,
 		})
 	}},
+	{"the throttle last", regexp.MustCompile(`move throttle directly ahead of the router, or of your first cache, signer`), func(_ *street, n *neighborhood, _ []string) {
+		n.filters = slices.DeleteFunc(n.filters, func(f neighbor) bool { return f == throttle })
+		if i := n.index(signer.name); i >= 0 {
+			n.filters = slices.Insert(n.filters, i, throttle)
+		} else {
+			n.filters = append(n.filters, throttle)
+		}
+	}},
 	{"a size for the transcoder", regexp.MustCompile(`set max_request_body_size in (\w+) `), func(_ *street, n *neighborhood, found []string) {
 		n.filters[n.index(found[1])].fields += fmt.Sprint(", max_request_body_size: ", 4*bufferSize)
 	}},
@@ -266,7 +289,7 @@ func (s *street) apply(n *neighborhood, warning string) bool {
 
 // serve sends all visits to a new Envoy with these files, and returns their records.
 func (s *street) serve(t *testing.T, files map[*neighborhood]string) map[string]record {
-	var configs []string
+	configs := []string{kit.Bootstrap(s.admin, s.plainListener, s.http)}
 	for _, n := range s.all {
 		configs = append(configs, files[n])
 	}
@@ -283,7 +306,7 @@ func (s *street) serve(t *testing.T, files map[*neighborhood]string) map[string]
 	for _, n := range s.all {
 		sending.Go(func() {
 			for i, v := range n.visits {
-				v.send(t.Context(), s.addresses[n], fmt.Sprint(n.seed, " ", i), s.witness)
+				v.send(t.Context(), n, s.addresses[n], fmt.Sprint(n.seed, " ", i), s.witness)
 			}
 		})
 	}
@@ -303,7 +326,10 @@ func (s *street) compare(t *testing.T, before, after map[string]record) map[*nei
 			isSecret := strings.HasPrefix(name, "metadata") && (strings.Contains(now[name], secretCookie) || now[name] == secretClaim)
 			// Which filter rejects a body for its size, and how far the request has come, depends on how its parts arrive.
 			isByChance := old["response status"] == "413" && name != "response status" && !strings.HasPrefix(name, "backend")
-			if old[name] != now[name] && !isByChance && (isSecret || !allowed.has(name, v, old, now)) {
+			// The firewall has passed on the headers when it rejects a body, which cancels the call of a later filter.
+			isCancelled := n.index(firewall.name) >= 0 && (v.isForbidden || v.isGzip) && old["backend request"] == "" &&
+				(strings.HasPrefix(name, "processor") || strings.HasPrefix(name, "authorization"))
+			if old[name] != now[name] && !isByChance && !isCancelled && (isSecret || !allowed.has(name, v, old, now)) {
 				found[n] = append(found[n], fmt.Sprintf("%+v: %s: %q, and then %q", v, name, old[name], now[name]))
 			}
 		}

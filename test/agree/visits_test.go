@@ -23,9 +23,10 @@ type visit struct {
 	headers []string
 	// issuer has signed its JWT, if it has one.
 	issuer string
-	// size is that of its body, which ends with the forbidden word if isForbidden.
-	size                         int
-	isForbidden, isGzip, isHTTP2 bool
+	// size is that of its body, which has "!" near its start and ends with the forbidden word if isForbidden.
+	size                                     int
+	isForbidden, isGzip, isHTTP2, hasTrailer bool
+	timing                                   timing
 }
 
 const healthCheck = "/grpc.health.v1.Health/Check"
@@ -80,18 +81,24 @@ func drawVisits(d dice, n *neighborhood) (all []visit) {
 			all = append(all, large)
 		}
 	}
+	for _, when := range timings {
+		// This is less than half of any size limit. Of a larger body, allow_partial_message can miss a part.
+		v := upload("/orders", 900)
+		v.timing = when
+		all = append(all, v)
+	}
 	return all
 }
 
 // body returns JSON of the size, which gzip makes about half as large.
 func (v visit) body() []byte {
-	end := `"}`
+	start, end := `{"service":"`, `"}`
 	if v.isForbidden {
-		end = "forbidden" + end
+		start, end = start+"!", "forbidden"+end
 	}
 	noise := make([]byte, v.size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // It never fails.
-	text := []byte((`{"service":"` + hex.EncodeToString(noise))[:v.size-len(end)] + end)
+	text := []byte((start + hex.EncodeToString(noise))[:v.size-len(end)] + end)
 	if !v.isGzip {
 		return text
 	}
@@ -129,7 +136,7 @@ func (v visit) request(ctx context.Context, address, trace string, tokens map[st
 }
 
 // send makes the request on a new connection, and notes the response. A browser logs in, and asks again.
-func (v visit) send(ctx context.Context, address, trace string, w *witness) {
+func (v visit) send(ctx context.Context, n *neighborhood, address, trace string, w *witness) {
 	ctx, cancel := context.WithTimeout(ctx, labtest.Timeout)
 	defer cancel()
 	transport := &http.Transport{Protocols: new(http.Protocols), DisableCompression: true}
@@ -137,7 +144,12 @@ func (v visit) send(ctx context.Context, address, trace string, w *witness) {
 	transport.Protocols.SetUnencryptedHTTP2(v.isHTTP2)
 	defer transport.CloseIdleConnections()
 	r := v.request(ctx, address, trace, w.tokens)
+	endParts := func() {}
+	if v.timing != "" {
+		r, endParts = v.inParts(r, n, w)
+	}
 	response, err := transport.RoundTrip(r)
+	endParts()
 	if err == nil && r.Header.Get("X-Browser") != "" {
 		response, err = logIn(transport, r, response)
 	}

@@ -37,13 +37,16 @@ type witness struct {
 	logsv1.UnimplementedLogsServiceServer
 	http, grpc string            // the addresses
 	tokens     map[string]string // by issuer
+	// plainListener is the address of a listener without filters, in the same Envoy as the neighborhoods.
+	plainListener string
+	schedules     schedules
 
 	mu      sync.Mutex
 	records map[string]record
 }
 
 func newWitness(t *testing.T) *witness {
-	w := &witness{records: map[string]record{}, tokens: map[string]string{}}
+	w := &witness{records: map[string]record{}, tokens: map[string]string{}, plainListener: kit.Address(t)}
 	listener, server := must(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer()
 	w.http, w.grpc = kit.Backend(t, w), listener.Addr().String()
 	grpc_health_v1.RegisterHealthServer(server, health{witness: w})
@@ -101,8 +104,10 @@ func (w *witness) noteHeaders(trace, side string, headers map[string][]string) {
 }
 
 func (w *witness) noteBody(trace, side string, body []byte) {
-	w.note(trace, side+" body", fmt.Sprintf("%d bytes, %.4x", len(body), sha256.Sum256(body)))
+	w.note(trace, side+" body", digest(body))
 }
+
+func digest(body []byte) string { return fmt.Sprintf("%d bytes, %.4x", len(body), sha256.Sum256(body)) }
 
 func (w *witness) noteMetadata(trace, path string, fields *structpb.Struct) {
 	for key, value := range fields.GetFields() {
@@ -122,13 +127,16 @@ func (w *witness) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(out, `{"access_token": "token", "expires_in": 3600}`)
 		return
 	}
-	body, err := io.ReadAll(r.Body)
-	if err != nil {
-		return // Envoy has rejected the request meanwhile.
-	}
 	trace, side := r.Header.Get("X-Trace"), "backend"
 	if strings.HasPrefix(r.URL.Path, "/authorize") {
 		side = "authorization"
+		<-w.schedules.of(trace).own.done
+	} else {
+		w.schedules.of(trace).forwarded.signal()
+	}
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return // Envoy has rejected the request meanwhile.
 	}
 	w.note(trace, side+" request", r.Method+" "+r.Host+r.RequestURI)
 	w.noteHeaders(trace, side, r.Header)
@@ -199,6 +207,7 @@ func (a authorizer) Check(_ context.Context, check *authv3.CheckRequest) (*authv
 		headers[name] = []string{value}
 	}
 	delete(headers, "x-envoy-auth-partial-body") // It depends on the size of the first part.
+	<-a.schedules.of(trace).own.done
 	a.noteHeaders(trace, "authorization", headers)
 	a.noteBody(trace, "authorization", body)
 	a.noteMetadata(trace, "authorization metadata script", check.GetAttributes().GetMetadataContext().GetFilterMetadata()["script"])
@@ -226,11 +235,14 @@ func (w *witness) Process(stream extprocv3.ExternalProcessor_ProcessServer) erro
 				headers[h.GetKey()] = append(headers[h.GetKey()], string(h.GetRawValue()))
 			}
 			trace = headers["x-trace"][0]
+			<-w.schedules.of(trace).own.done
 			w.noteHeaders(trace, "processor", headers)
 			added := []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x-processed", RawValue: []byte("yes")}}}
 			answer.Response = &extprocv3.ProcessingResponse_RequestHeaders{RequestHeaders: &extprocv3.HeadersResponse{
 				Response: &extprocv3.CommonResponse{HeaderMutation: &extprocv3.HeaderMutation{SetHeaders: added}},
 			}}
+		} else {
+			<-w.schedules.of(trace).processor.done
 		}
 		if body = append(body, part.GetRequestBody().GetBody()...); part.GetRequestBody().GetEndOfStream() {
 			w.noteBody(trace, "processor", body)
