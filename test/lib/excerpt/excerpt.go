@@ -84,6 +84,7 @@ var (
 	HeaderOnRoute    = block("docs/reference/generate.md", "yaml", "HeaderMutationPerRoute")
 	GRPCWebMapper    = block("docs/reference/generate.md", "yaml", "x-grpc-web")
 	IstioSizeLimit   = block(istio, "yaml", "priority: 1001", "max_request_bytes: 4096")
+	IstioUnbuffered  = block(istio, "yaml", "HTTP_ROUTE", "name: unbuffered")
 	GatewaySizeLimit = block(gateway, "yaml", "requestBuffer: {limit: 4Ki}", "name: orders")
 
 	MCPFilter     = block("docs/guides/mcp.md", "yaml", "traffic_mode")

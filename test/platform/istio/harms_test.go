@@ -4,8 +4,11 @@ package istio_test
 
 import (
 	"fmt"
+	"net"
+	"net/http"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -36,4 +39,51 @@ func sideEffects(t *testing.T) {
 	inside := caller{to: shop}
 	inside.expect(t, "200 200 429", "/orders")
 	inside.expectRemaining(t, "[0]", "/orders")
+}
+
+// The gateway has a Wasm filter that denies a body with "!", and both blocks of the page.
+func bodies(t *testing.T, isOldest bool) {
+	const firewall = `apiVersion: extensions.istio.io/v1alpha1
+kind: WasmPlugin
+metadata: {name: scanner, namespace: istio-system}
+spec: {selector: {matchLabels: {istio: ingressgateway}}, phase: AUTHN, url: "file://%s"}
+`
+	code := kit.TempFile(t, "scanner.wasm", kit.Read(t, "../../agree/testdata/scanner.wasm"))
+	m := start(t, setup{
+		policies: "domain: mesh\npolicies:\n- {endpoint_id: login, match: {path: /login}, " + fourPerHour + "}\n",
+		others:   fmt.Sprintf(firewall, code) + "---\n" + excerpt.IstioUnbuffered.Text(t) + "---\n" + excerpt.IstioSizeLimit.Text(t),
+		routes: "{name: unbuffered, match: [{uri: {exact: /chat}}, {uri: {exact: /upload}}], " +
+			"route: [{destination: {host: shop.shop.svc.cluster.local}}]},",
+		flags: "--istio-version 1.28", mode: "PERMISSIVE", isOldest: isOldest, enforcing: []pod{gateway},
+	})
+	outside := caller{to: gateway}
+	connect := func() net.Conn {
+		conn, err := outside.dial(t.Context(), "tcp", gateway.ip+":8080")
+		kit.Check(t, err)
+		return conn
+	}
+	if got := fmt.Sprint(kit.Upload(t, connect(), "/orders", 30000), kit.Upload(t, connect(), "/upload", 30000)); got != "413 200" {
+		t.Errorf("a large body gets %s, want 413 only on the route with the buffer", got)
+	}
+
+	otherRequests := func() { outside.expect(t, unlimited, "/orders") }
+	if got := kit.UploadInParts(t, connect(), "/orders", "!", otherRequests, "a").Status; got != http.StatusForbidden {
+		t.Errorf("behind the buffer, a forbidden body gets %d", got)
+	}
+	gateway.awaitIdle(t)
+	forwarded := func() { kit.AwaitPage(t, gateway.ip+":15000", "/stats?filter=shop.*upstream_rq_active", ": 1") }
+	if got := kit.UploadInParts(t, connect(), "/upload", "!", forwarded, "a").Status; got != http.StatusOK {
+		t.Errorf("without the buffer, a forbidden body gets %d: if Envoy has mended that, correct the manual", got)
+	}
+	said := kit.Output(t, os.Getenv(serviceVariable), "lint", "--policies", m.policyFile, file(t, gateway.admin(t, "/config_dump")))
+	if !regexp.MustCompile(`on route .*(unbuffered|/upload).*scanner.* may read the body`).MatchString(said) {
+		t.Errorf("lint does not name the routes without the buffer:\n%s", said)
+	}
+
+	socket := outside.client().Open(t, "/chat", "connection: upgrade", "upgrade: websocket")
+	defer socket.Body.Close()
+	if socket.StatusCode != http.StatusSwitchingProtocols {
+		t.Errorf("a WebSocket gets %s", socket.Status)
+	}
+	outside.expect(t, limited, "/login")
 }

@@ -44,6 +44,11 @@ func TestMain(m *testing.M) {
 		log.Fatal(http.ListenAndServe(":8080", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			kit.NoteArrival(w)
 			w.Header()["X-Used"] = r.Header["X-Used"]
+			if r.Header.Get("Upgrade") != "" {
+				w.Header()["Connection"], w.Header()["Upgrade"] = r.Header["Connection"], r.Header["Upgrade"]
+				w.WriteHeader(http.StatusSwitchingProtocols)
+				return
+			}
 			if status, err := strconv.Atoi(r.Header.Get("x-status")); err == nil {
 				w.WriteHeader(status)
 			}
@@ -120,6 +125,7 @@ type setup struct {
 	flags           string // of generate istio
 	applied         string // resources that take the place of the generated ones at first
 	others          string // further resources
+	routes          string // further routes of the gateway, each with a final comma
 	mode            string // of the mesh's PeerAuthentication
 	normalization   string // of the mesh's paths
 	isOldest        bool   // The proxies are those of Istio 1.28.
@@ -199,7 +205,7 @@ func (m *mesh) apply(t *testing.T, resources string) {
 	if m.hasWaypoints {
 		targets = allWaypoints
 	} else {
-		own = append(own, fill(t, "testdata/mesh.yaml"))
+		own = append(own, fill(t, "testdata/mesh.yaml", "$ROUTES", m.routes))
 	}
 	filled := strings.NewReplacer("$MODE", m.mode, "$ISSUER", standin.IssuerName, "$JWKS", string(m.issuer.KeySet),
 		"$TARGETS", targets).Replace(strings.Join(own, "---\n"))

@@ -41,6 +41,8 @@ func TestIstio(t *testing.T) {
 	t.Run("LoginAndExports", loginAndExports)
 	t.Run("MaxDelay", maxDelay)
 	t.Run("SideEffects", sideEffects)
+	t.Run("Bodies", func(t *testing.T) { bodies(t, false) })
+	t.Run("BodiesWithOldest", func(t *testing.T) { bodies(t, true) })
 	t.Run("SickReplica", func(t *testing.T) { sickReplica(t, false) })
 	t.Run("SickReplicaWithSidecar", func(t *testing.T) { sickReplica(t, true) })
 	t.Run("OutlierDetection", outlierDetection)

@@ -11,7 +11,7 @@ metadata: {name: shop, namespace: istio-system}
 spec:
   hosts: ["*"]
   gateways: [edge]
-  http: [{route: [{destination: {host: shop.shop.svc.cluster.local}}]}]
+  http: [$ROUTES{route: [{destination: {host: shop.shop.svc.cluster.local}}]}]
 ---
 apiVersion: networking.istio.io/v1
 kind: ServiceEntry
