@@ -124,7 +124,7 @@ func newFilter(element *yaml.Node, configs []Config) *Filter {
 	f.Buffers = f.Is("buffer")
 	f.Sheds = f.Is("admission_control")
 	f.HidesCode = f.Is(hidingCode...)
-	f.isFirewall = f.HidesCode && IsFirewall(element)
+	f.isFirewall = f.HidesCode && hasText(element, NamesFirewall)
 	for _, c := range configs {
 		switch c.Kind {
 		case "aws_lambda", "aws_request_signing", "credential_injector":

@@ -28,10 +28,8 @@ func hasRequestMode(bandwidthLimit *yaml.Node) bool {
 	return HasValue(FindAll(bandwidthLimit, "enable_mode"), "REQUEST", "1", "REQUEST_AND_RESPONSE", "3")
 }
 
-// IsFirewall tells whether the configuration of some code names Coraza. Most other code reads only headers.
-func IsFirewall(code *yaml.Node) bool {
-	return hasText(code, func(text string) bool { return strings.Contains(text, "coraza") })
-}
+// NamesFirewall tells whether a text in the settings of some code names Coraza. Most other code reads only headers.
+func NamesFirewall(text string) bool { return strings.Contains(strings.ToLower(text), "coraza") }
 
 // overtakenOn finds the filters that a stage overtakes on a route.
 func overtakenOn(v *virtualHost, route *matcher, filters []*Filter) (harms []Harm) {

@@ -279,3 +279,22 @@ func TestEnvoyGateway_KeepsAIGatewayAheadOfTheLateStage(t *testing.T) {
 		t.Errorf("the filters are %q", names)
 	}
 }
+
+func TestEnvoyGateway_IgnoresTheFieldsOfOtherKinds(t *testing.T) {
+	fields := map[string]string{
+		"EnvoyProxy": "mergeGateways", "ClientTrafficPolicy": "http2", "BackendTrafficPolicy": "requestBuffer",
+		"SecurityPolicy": "jwt", "EnvoyExtensionPolicy": "lua", "HTTPRouteFilter": "credentialInjection",
+	}
+	for kind := range fields {
+		for owner, field := range fields {
+			manifests := configMap("") + plainClass + gateway("a", http80) + ownPolicy(kind, "p", field+": text")
+			if _, _, err := (gatewayRun{manifests: manifests}).run(t); (err != nil) != (kind == owner) {
+				t.Errorf("%s with an invalid %s: got the error %v", kind, field, err)
+			}
+		}
+	}
+	manifests := configMap("envoyProxy: {lua: {validation: Strict}}") + plainClass + gateway("a", http80)
+	if _, _, err := (gatewayRun{manifests: manifests}).run(t); err != nil {
+		t.Errorf("the controller's defaults for proxies have lua: %v", err)
+	}
+}

@@ -93,6 +93,8 @@ func TestEnvoyGateway_WarnsOfSideEffects(t *testing.T) {
 		{quietly, extension("wasm: [{name: Coraza}]"), "pass unread: " + lifted + "the largest size that you accept, which blocks WebSockets", ""},
 		{quietly, extension("wasm: [{name: Coraza}]") + buffered, "", ""},
 		{quietly, extension("wasm: [{name: other}]"), "", ""},
+		{quietly, extension("other: &a {name: coraza}, dynamicModule: [*a]"), "pass unread", ""},
+		{beforeAuth, extension("other: &a [{type: Inline}], lua: *a"), lifted, ""},
 		{beforeAuth, ownPolicy("EnvoyPatchPolicy", "p", guard), "can pass uncounted requests", ""},
 		{
 			"match: {}, per: {s: {cookie: sid}}, fail_mode: fail_closed",
