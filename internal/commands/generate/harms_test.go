@@ -78,6 +78,10 @@ func TestEnvoyGateway_WarnsOfSideEffects(t *testing.T) {
 	buffer := func(fields string) string { return ownPolicy("BackendTrafficPolicy", "b", fields) }
 	buffered := buffer(orders + "requestBuffer: {limit: 4Ki}")
 	extension := func(fields string) string { return ownPolicy("EnvoyExtensionPolicy", "e", orders+fields) }
+	const onGateway = "targetRefs: [{kind: Gateway, name: a}], "
+	wholeGateway := ownPolicy("EnvoyExtensionPolicy", "e", onGateway+"wasm: [{name: coraza}]") + buffer(onGateway+"requestBuffer: {limit: 4Ki}")
+	traffic := func(fields string) string { return ownPolicy("BackendTrafficPolicy", "t", fields) }
+	second := gateway("b", http80)
 	for _, c := range []struct{ fields, objects, want, unwanted string }{
 		{quietly, judges + ownPolicy("EnvoyPatchPolicy", "p", guard), "", ""},
 		{beforeAuth, judges, lifted + "4096", ""},
@@ -85,6 +89,15 @@ func TestEnvoyGateway_WarnsOfSideEffects(t *testing.T) {
 		{beforeAuth, judges + buffer(orders+"requestBuffer: {limit: 5000}"), lifted + "4096", ""},
 		{beforeAuth, judges + buffer("targetRefs: [{kind: HTTPRoute, name: other}], requestBuffer: {limit: 4Ki}"), lifted, ""},
 		{beforeAuth, judges + buffer("targetRefs: [{kind: Gateway, name: a}], requestBuffer: {limit: 4Ki}"), moved, lifted},
+		{beforeAuth, second + judges + buffer("targetRefs: [{kind: Gateway, name: b}], requestBuffer: {limit: 4Ki}"), lifted, ""},
+		{beforeAuth, second + judges + buffer("targetSelectors: [{kind: Gateway}], requestBuffer: {limit: 4Ki}"), moved, lifted},
+		{beforeAuth, judges + buffer(onGateway+"requestBuffer: {limit: 4Ki}") + traffic(orders), lifted, ""},
+		{quietly, second + wholeGateway, "", ""},
+		{quietly, wholeGateway + traffic(orders), "pass unread", ""},
+		{quietly, wholeGateway + traffic(orders+"mergeType: StrategicMerge"), "", ""},
+		{quietly, wholeGateway + traffic(orders+"requestBuffer: {limit: 1Mi}"), "", ""},
+		{quietly, wholeGateway + traffic("targetRefs: [{kind: Gateway, name: a, sectionName: http}]"), "pass unread", ""},
+		{quietly, wholeGateway + second + traffic("targetRefs: [{kind: Gateway, name: b, sectionName: http}]"), "", ""},
 		{beforeAuth, ownPolicy("EnvoyExtensionPolicy", "e", "lua: [{type: Inline}]"), lifted + "the largest", ""},
 		{beforeAuth, ownPolicy("EnvoyExtensionPolicy", "e", "extProc: [{processingMode: {request: {body: Buffered}}}]"), lifted, ""},
 		{beforeAuth, ownPolicy("EnvoyExtensionPolicy", "e", "extProc: [{processingMode: {request: {body: Streamed}}}]"), "can get lost", "413"},

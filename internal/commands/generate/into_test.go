@@ -735,6 +735,30 @@ func TestInto_WarnsOfAKeyHeaderUnlessAuthenticationOverwritesIt(t *testing.T) {
 	}
 }
 
+func TestInto_WarnsOfAKeyHeaderOnARouteThatNoSampleRequestFits(t *testing.T) {
+	const (
+		warning = "a client can choose the header x-customer"
+		regex   = `{match: {safe_regex: {regex: "/v[0-9]+/users/[0-9]+"}}, route: {cluster: app}`
+		off     = `, typed_per_filter_config: {own: {"@type": envoy.config.route.v3.FilterConfig, disabled: true}}`
+		rest    = "}, {match: {prefix: /}, route: {cluster: app}"
+	)
+	mutation := `{name: own, typed_config: {"@type": envoy.extensions.filters.http.header_mutation.v3.HeaderMutation, mutations: ` +
+		"{request_mutations: [{append: {header: {key: x-customer, value: a}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}}]}}}"
+	other := ownFilter("cors", "")
+	for name, c := range map[string]struct{ filter, routes, want string }{
+		"nothing overwrites it":      {other, regex, warning},
+		"only another route does":    {mutation, regex + off + rest, warning},
+		"every route overwrites it":  {mutation, regex + rest, ""},
+		"no route fits the policy":   {other, "{match: {prefix: /other}, route: {cluster: app}", warning},
+		"an uncovered route is open": {mutation, "{match: {prefix: /other}, route: {cluster: app}" + off + rest, ""},
+	} {
+		run := intoRun{fields: `match: {path: "/v1/users/{id}"}, per: {c: {header: x-customer}}, fail_mode: fail_closed`, tellsOfChosenHeaders: true}
+		file := bootstrapWith("", httpAt("a", "80", "app", c.filter))
+		_, warnings := run.on(t, strings.Replace(file, "{route: {cluster: app}", c.routes, 1))
+		wantWarning(t, name, warnings, c.want)
+	}
+}
+
 func TestInto_SaysToExtractTheBootstrapOfAConfigMap(t *testing.T) {
 	const configMap = "apiVersion: v1\nkind: ConfigMap\ndata:\n  envoy.yaml: |\n    static_resources: {}\n"
 	for _, file := range []string{
