@@ -39,7 +39,8 @@ func TestBucketCache_IsExact(t *testing.T) {
 	for seed := range uint64(40) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &shared{
-				T: t, sha: sha, random: rand.New(rand.NewPCG(seed, 14)), key: fmt.Sprint("exact:", seed),
+				T: t, sha: sha, key: fmt.Sprint("exact:", seed),
+				plan: rand.New(rand.NewPCG(seed, 15)), random: rand.New(rand.NewPCG(seed, 14)),
 			}
 			var err error
 			if s.redis, err = net.Dial("tcp", server.Addr()); err != nil {
@@ -68,6 +69,8 @@ type shared struct {
 	replies *bufio.Reader
 	sha     string
 	key     string
+	// plan draws the limits, the clock and the processes. No goroutine shares it, so a seed always gives the same.
+	plan *rand.Rand
 
 	mu         sync.Mutex
 	random     *rand.Rand
@@ -139,23 +142,23 @@ func (s *shared) use() {
 		}
 		return isOver
 	})
-	if s.limit.Capacity == 0 || s.intN(2) == 0 {
-		tokens, period := 50+int64(s.intN(3000)), time.Duration(1+s.intN(40))*100*time.Millisecond
+	if s.limit.Capacity == 0 || s.plan.IntN(2) == 0 {
+		tokens, period := 50+int64(s.plan.IntN(3000)), time.Duration(1+s.plan.IntN(40))*100*time.Millisecond
 		s.limit = []limit.Limit{
 			limit.NewTokenBucket(tokens*limit.Micro, limit.Rate{Micro: (1 + tokens/2) * limit.Micro, Period: period.Microseconds()}),
 			limit.NewSlidingWindow(tokens, period),
 			limit.NewFixedWindow(tokens, period),
-		}[s.random.IntN(3)]
+		}[s.plan.IntN(3)]
 	} else {
-		s.clockIsSet += time.Duration(s.intN(4000)-2000) * time.Millisecond
+		s.clockIsSet += time.Duration(s.plan.IntN(4000)-2000) * time.Millisecond
 	}
-	if old.Algorithm == limit.TokenBucket && s.limit.Algorithm == limit.TokenBucket { // It may have regained at the old rate or at the new one.
-		const quiet = 400_000 // microseconds without a request, at most
-		s.want.At = now - quiet
-		s.want.Level = max(s.want.Level+s.limit.Capacity-old.Capacity, -10*s.limit.Capacity) // What was spent stays spent.
-		for _, l := range []limit.Limit{old, s.limit} {
-			s.wasted += 1 + l.Refill*quiet/l.Period/limit.Micro
-		}
+	if old.Algorithm == limit.TokenBucket {
+		// A new rate or clock applies from the last charge on, which can be long ago in a bucket that is in debt. This
+		// charge makes that moment the same in Redis and in the reference.
+		s.decide(now, limit.Charge{Key: s.key, Limits: []limit.Limit{old}, Cost: 1, Charging: limit.Always})
+		s.want = old.Charge(s.want, now, 1)
+		s.want.Level += s.limit.Capacity - old.Capacity // What was spent stays spent.
+		s.wasted += lostByPrefetching(old)
 	}
 	if old.Algorithm == limit.FixedWindow && s.limit != old { // Redis may not have seen the end of the old window.
 		s.wasted += old.Capacity
@@ -169,10 +172,10 @@ func (s *shared) use() {
 		s.log[i].At = min(s.log[i].At, now)
 	}
 	var requests sync.WaitGroup
-	for range 1 + s.intN(3) {
+	for range 1 + s.plan.IntN(3) {
 		p := &process{shared: s}
 		p.cache = redisstore.NewBucketCache(8, func(unused limit.Charge) { requests.Go(func() { p.send(unused) }) })
-		gap := 1 + s.intN(10_000)
+		gap := 1 + s.plan.IntN(10_000)
 		requests.Go(func() {
 			for end := time.Now().Add(2 * time.Second); time.Now().Before(end); {
 				requests.Go(p.request)
@@ -283,8 +286,8 @@ func (s *shared) check() {
 	switch s.limit.Algorithm {
 	case limit.SlidingWindow: // a token may come back later, by a twentieth of the window
 		want = s.limit.Capacity - s.inWindow(now, s.limit.Period/20+2*limit.AheadTime.Microseconds())
-	case limit.TokenBucket: // what it regains in 100 ms
-		mayMiss += 2 + s.limit.Refill*100_000/s.limit.Period/limit.Micro
+	case limit.TokenBucket:
+		mayMiss += lostByPrefetching(s.limit)
 		fallthrough
 	case limit.FixedWindow, limit.Running, limit.Sum:
 		want = s.limit.Report(s.want, now, 0).Remaining
@@ -293,6 +296,9 @@ func (s *shared) check() {
 		s.Errorf("%d tokens are left, want %d and at most %d less", results[0].Remaining, want, mayMiss)
 	}
 }
+
+// lostByPrefetching is the most that a token bucket lacks after prefetches: what it regains in 100 ms.
+func lostByPrefetching(l limit.Limit) int64 { return 2 + l.Refill*100_000/l.Period/limit.Micro }
 
 // inWindow is how many tokens the log has in the window that ends at a time, and in a part of the time before.
 func (s *shared) inWindow(now, before int64) (tokens int64) {
