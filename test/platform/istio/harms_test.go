@@ -43,18 +43,20 @@ func sideEffects(t *testing.T) {
 
 // The gateway has a Wasm filter that denies a body with "!", and both blocks of the page.
 func bodies(t *testing.T, isOldest bool) {
+	// Istio turns a WasmPlugin into this, but not if it reads its resources from files, as here.
 	const firewall = `apiVersion: extensions.istio.io/v1alpha1
-kind: WasmPlugin
+kind: TrafficExtension
 metadata: {name: scanner, namespace: istio-system}
-spec: {selector: {matchLabels: {istio: ingressgateway}}, phase: AUTHN, url: "file://%s"}
+spec: {selector: {matchLabels: {istio: ingressgateway}}, phase: AUTHN, wasm: {url: "file://%s"}}
 `
+	// For a retry, the router keeps a small body in the buffer, where the filter would still find it.
+	const toShop = "retries: {attempts: 0}, route: [{destination: {host: shop.shop.svc.cluster.local}}]},"
 	code := kit.TempFile(t, "scanner.wasm", kit.Read(t, "../../agree/testdata/scanner.wasm"))
 	m := start(t, setup{
 		policies: "domain: mesh\npolicies:\n- {endpoint_id: login, match: {path: /login}, " + fourPerHour + "}\n",
 		others:   fmt.Sprintf(firewall, code) + "---\n" + excerpt.IstioUnbuffered.Text(t) + "---\n" + excerpt.IstioSizeLimit.Text(t),
-		routes: "{name: unbuffered, match: [{uri: {exact: /chat}}, {uri: {exact: /upload}}], " +
-			"route: [{destination: {host: shop.shop.svc.cluster.local}}]},",
-		flags: "--istio-version 1.28", mode: "PERMISSIVE", isOldest: isOldest, enforcing: []pod{gateway},
+		routes:   "{name: unbuffered, match: [{uri: {exact: /chat}}, {uri: {exact: /upload}}], " + toShop + "{" + toShop,
+		flags:    "--istio-version 1.28", mode: "PERMISSIVE", isOldest: isOldest, enforcing: []pod{gateway},
 	})
 	outside := caller{to: gateway}
 	connect := func() net.Conn {
