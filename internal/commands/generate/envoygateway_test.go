@@ -2,6 +2,7 @@ package generate_test
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -296,5 +297,25 @@ func TestEnvoyGateway_IgnoresTheFieldsOfOtherKinds(t *testing.T) {
 	manifests := configMap("envoyProxy: {lua: {validation: Strict}}") + plainClass + gateway("a", http80)
 	if _, _, err := (gatewayRun{manifests: manifests}).run(t); err != nil {
 		t.Errorf("the controller's defaults for proxies have lua: %v", err)
+	}
+}
+
+// PyYAML rejects a document that defines an anchor twice.
+func TestEnvoyGateway_RepeatsNoAnchor(t *testing.T) {
+	set, err := policy.Parse("p.yaml", []byte(`{domain: mesh, policies: [
+		{endpoint_id: a, match: {path: /a}, token_bucket: {rate: 1/s}, fail_mode: fail_closed},
+		{endpoint_id: b, match: {path: /b, methods: [POST]}, token_bucket: {rate: 1/s}, fail_mode: fail_closed}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	g, _ := generate.New(set.Domain("mesh"), generate.Config{Host: "ratelimit", Port: 8081})
+	var m generate.Manifests
+	if err := m.Read([]byte(configMap("") + plainClass + gateway("a", http80+", "+https443))); err != nil {
+		t.Fatal(err)
+	}
+	text, err := g.EnvoyGateway(&m, "", nil)
+	anchors := regexp.MustCompile(`: &\w+`).FindAllString(text, -1)
+	if slices.Sort(anchors); err != nil || len(anchors) < 2 || len(slices.Compact(slices.Clone(anchors))) != len(anchors) {
+		t.Errorf("want several anchors that differ, got %q: %v", anchors, err)
 	}
 }
