@@ -63,6 +63,9 @@ func TestRun_FollowsAHeaderThroughTheChainAsGenerateDoes(t *testing.T) {
 		"a redirect":                {key, "", "routes: [", strings.Replace(onAdmin, "route: {cluster: app}", "redirect: {}", 1), ""},
 		"its own value":             {key, "", "routes: [", strings.Replace(onHost, "acme", `"%REQ(X-Tenant)%"`, 1), ""},
 		"a backend's credential":    {"per: {a: {header: x-api-key}}", "", "routes: [", strings.Replace(onHost, "X-Tenant", "x-api-key", 1), "pass change nothing"},
+		"Google's API key":          {"per: {a: {header: x-goog-api-key}}", "", "routes: [", strings.Replace(onHost, "X-Tenant", "x-goog-api-key", 1), "pass change nothing"},
+		"another usual key":         {"per: {a: {header: apikey}}", "", "routes: [", strings.Replace(onHost, "X-Tenant", "apikey", 1), "pass change nothing"},
+		"a key of any other name":   {"per: {a: {header: x-limit-key}}", "", "routes: [", strings.Replace(onHost, "X-Tenant", "x-limit-key", 1), "warn change nothing if the client's value"},
 		"a verified credential":     {key, userFilter("keys", "api_key_auth.v3.ApiKeyAuth", "key_sources: [{header: x-tenant}]"), "routes: [", onHost, ""},
 		"set ahead too":             {key, jwt, "routes: [", onHost, ""},
 		"perhaps set ahead":         {key, grpc, "routes: [", onHost, "pass may be set"},
@@ -195,5 +198,24 @@ func TestRun_SeesTheLimitForRequestsWithoutAHeader(t *testing.T) {
 		if err != nil || got != c.want {
 			t.Errorf("%s: got %q, want %q: %v", name, got, c.want, err)
 		}
+	}
+}
+
+func TestReport_ShowsANoteAsSuchAndInFull(t *testing.T) {
+	policies := load(t, "{domain: mesh, policies: [{endpoint_id: a, per: {a: {header: x-api-key}}, token_bucket: {rate: 1/s}, fail_mode: fail_closed}]}")
+	hosts := "virtual_hosts: ["
+	for _, letter := range []string{"a", "b", "c"} {
+		hosts += "{name: " + strings.Repeat(letter, 253) + ", domains: [" + letter + "], " +
+			strings.Replace(addsTenant, "X-Tenant", "x-api-key", 1) + "routes: [{match: {prefix: /}, route: {cluster: app}}]}, "
+	}
+	g, _ := generate.New(policies.Domain("mesh"), generate.Config{Host: "ratelimit", Port: 8081})
+	file, _ := g.Into([]byte(edited(t, sound, "{name: limits, "+limiter+"}, ", "", "virtual_hosts: [", hosts)), nil)
+	found, err := run(t, policies, file)
+	var text strings.Builder
+	if err != nil || found.WriteText(&text) != nil || found.Worst.String() != "pass" {
+		t.Fatalf("%v: %+v", err, found)
+	}
+	if !strings.HasPrefix(text.String(), "note  header") || !strings.Contains(text.String(), "policy a gets the value that the client has sent, or none\n") {
+		t.Error(text.String())
 	}
 }

@@ -2,7 +2,6 @@ package preflight
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -18,7 +17,9 @@ type check struct {
 	setups []redisconn.Topology
 	// remedy is what to do about a problem, unless the check knows better.
 	remedy string
-	run    func(*deployment, *findings)
+	// startsAServer is true if that remedy says to start one.
+	startsAServer bool
+	run           func(*deployment, *findings)
 }
 
 var (
@@ -41,23 +42,25 @@ func runChecks(d *deployment) report.Results {
 	}
 	for _, c := range checks() {
 		if slices.Contains(c.setups, setup) {
+			if c.startsAServer {
+				c.remedy = d.withPromotionFirst(c.remedy)
+			}
 			f := &findings{check: &c}
 			c.run(d, f)
 			results = append(results, f.conclude()...)
 		}
 	}
-	for i, r := range results {
-		if advisesAStart.MatchString(r.Remedy) && d.hasOnlyAReplica() {
-			results[i].Remedy = promoteFirst + r.Remedy
-		}
-	}
 	return results
 }
 
-var advisesAStart = regexp.MustCompile(`\bstart (it|the|them)\b`)
-
-const promoteFirst = "before you start any server, follow " + report.Docs +
-	"redis-down.md#if-only-a-redis-replica-is-left, or it can erase newer counts. Then: "
+// withPromotionFirst completes a remedy that says to start a server.
+func (d *deployment) withPromotionFirst(remedy string) string {
+	if !d.hasOnlyAReplica() {
+		return remedy
+	}
+	return "before you start any server, follow " + report.Docs +
+		"redis-down.md#if-only-a-redis-replica-is-left, or it can erase newer counts. Then: " + remedy
+}
 
 // hasOnlyAReplica tells whether the master is down, a Redis replica runs, and too few Sentinels are left to promote it.
 func (d *deployment) hasOnlyAReplica() bool {
@@ -98,9 +101,9 @@ func (f *findings) outage(certain bool, address, format string, args ...any) *re
 func (f *findings) skip(address, reason string) { f.add(report.Skip, address, "", reason) }
 
 func (f *findings) add(status report.Status, address, remedy, reason string) *report.Result {
-	r := report.Result{Check: f.check.id, Status: status, Reason: reason, Remedy: remedy}
+	r := report.Result{Check: f.check.id, Status: status, Reason: shortened(reason), Remedy: remedy}
 	if address != "" {
-		r.Where = []string{address}
+		r.Where = []string{shortened(address)}
 	}
 	f.results = append(f.results, r)
 	return &f.results[len(f.results)-1]
@@ -128,7 +131,7 @@ const nothingKnown = "nothing to check"
 func (f *findings) conclude() report.Results {
 	var results report.Results
 	if f.passed != "" && !slices.ContainsFunc(f.results, func(r report.Result) bool { return r.Status >= report.Warn }) {
-		results.Add(report.Result{Check: f.check.id, Status: report.Pass, Reason: f.passed})
+		results.Add(report.Result{Check: f.check.id, Status: report.Pass, Reason: shortened(f.passed)})
 	}
 	for _, r := range f.results {
 		results.Add(r)
@@ -137,6 +140,15 @@ func (f *findings) conclude() report.Results {
 		results.Add(report.Result{Check: f.check.id, Status: report.Skip, Reason: nothingKnown})
 	}
 	return results
+}
+
+// shortened bounds a text that can quote a server, whose replies have any length.
+func shortened(text string) string {
+	const longest = 600
+	if len(text) <= longest {
+		return text
+	}
+	return strings.ToValidUTF8(text[:longest], "") + "..."
 }
 
 // count returns "1 server" or "2 servers".

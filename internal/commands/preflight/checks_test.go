@@ -751,3 +751,37 @@ func TestChecks_SurviveServersThatSayNothing(t *testing.T) {
 		runChecks(&deployment{setup: setup().setup, cfg: Config{}.withDefaults()})
 	}
 }
+
+func TestChecks_AdviseAStartOnlyAfterPromotingALoneReplica(t *testing.T) {
+	for _, isMasterDown := range []bool{true, false} {
+		d := healthySentinel()
+		down := []*server{d.nodes[1], d.sentinels[0], d.sentinels[1]}
+		if isMasterDown {
+			down = append(down, d.nodes[0])
+		}
+		for _, s := range down {
+			s.err = "cannot be reached: refused"
+		}
+		d.sentinels[2].quorumErr, d.sentinels[2].others[0]["flags"] = "NOQUORUM", "s_down,sentinel"
+		var got, want []string
+		if isMasterDown {
+			want = []string{"reachable", "sentinels-down", "ckquorum"}
+		}
+		for _, r := range runChecks(d) {
+			if strings.HasPrefix(r.Remedy, "before you start any server") {
+				got = append(got, r.Check)
+			}
+		}
+		if got = slices.Compact(got); !slices.Equal(got, want) {
+			t.Errorf("the master is down: %t. The step comes first in %q, want %q", isMasterDown, got, want)
+		}
+	}
+}
+
+func TestChecks_ShortenALongReplyOfAServer(t *testing.T) {
+	d := healthyStandalone()
+	d.nodes[0].err = strings.Repeat("é", 10_000)
+	if r := runChecks(d)[0]; len(r.Reason) > 603 || !strings.HasSuffix(r.Reason, "é...") {
+		t.Errorf("%s has a reason of %d bytes", r.Check, len(r.Reason))
+	}
+}
