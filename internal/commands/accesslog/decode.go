@@ -4,11 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"compress/gzip"
-	"encoding/binary"
 	"errors"
 	"io"
-	"unicode/utf16"
-	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
 )
 
 // decode recognizes gzip and UTF-16 by their first bytes. All lines of the result end in LF.
@@ -27,11 +26,8 @@ func decode(r io.Reader) (*bufio.Reader, error) {
 		return nil, err
 	}
 	r = text
-	switch string(magic) {
-	case "\xff\xfe":
-		r = &utf16Reader{from: text, order: binary.LittleEndian}
-	case "\xfe\xff":
-		r = &utf16Reader{from: text, order: binary.BigEndian}
+	if string(magic) == "\xff\xfe" || string(magic) == "\xfe\xff" { // Windows PowerShell redirects output as UTF-16.
+		r = unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Reader(text)
 	}
 	return bufio.NewReaderSize(&lineEndReader{from: r}, readBytes), nil
 }
@@ -59,37 +55,4 @@ func (l *lineEndReader) Read(p []byte) (int, error) {
 		}
 	}
 	return len(kept), err
-}
-
-// utf16Reader converts to UTF-8 what Windows PowerShell writes when output is redirected.
-type utf16Reader struct {
-	from  *bufio.Reader
-	order binary.ByteOrder
-	// written is how many bytes of the next character have been returned.
-	written int
-}
-
-func (u *utf16Reader) Read(p []byte) (int, error) {
-	n := 0
-	for n < len(p) {
-		units, err := u.from.Peek(4)
-		if len(units) < 2 {
-			return n, err
-		}
-		r, size := rune(u.order.Uint16(units)), 2
-		if utf16.IsSurrogate(r) && len(units) == 4 {
-			if pair := utf16.DecodeRune(r, rune(u.order.Uint16(units[2:]))); pair != utf8.RuneError {
-				r, size = pair, 4
-			}
-		}
-		var encoded [utf8.UTFMax]byte
-		rest := encoded[u.written:utf8.EncodeRune(encoded[:], r)]
-		copied := copy(p[n:], rest)
-		n += copied
-		if u.written += copied; copied == len(rest) {
-			u.written = 0
-			_, _ = u.from.Discard(size) // These bytes are buffered.
-		}
-	}
-	return n, nil
 }
