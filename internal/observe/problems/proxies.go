@@ -14,7 +14,7 @@ func (f *findings) addProxies(status proxies.Status) {
 	const page = "reference/outages.md#stale-proxies"
 	lacking := summary.Problem{
 		Kind: "stale_proxies", Severity: summary.Warning, Page: page, Title: "some proxies lack what a policy needs",
-		Why: "No request has been harmed yet, or only policies in shadow mode are affected.",
+		Why: "They may miss a limit or an exemption of that policy.",
 	}
 	if status.Harmful > 0 {
 		lacking.Severity, lacking.Title, lacking.Why = summary.Failure, allIsWell.Considering(status).Text, ""

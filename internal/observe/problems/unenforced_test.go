@@ -21,6 +21,10 @@ func TestStaleProxies_AreRedOnlyIfOneIsHarmful(t *testing.T) {
 		if p := f.problems[0]; p.Severity != want || strings.Contains(p.Details[0], "busy") != (harmful > 0) {
 			t.Errorf("with %d harmful proxies: %+v", harmful, p)
 		}
+		// The service does not see every harm, such as a missed exemption of a numeric claim.
+		if why := f.problems[0].Why; strings.Contains(why, "may miss a limit or an exemption") != (harmful == 0) {
+			t.Errorf("with %d harmful proxies, the reason is %q", harmful, why)
+		}
 	}
 }
 
