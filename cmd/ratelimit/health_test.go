@@ -3,10 +3,12 @@ package main
 import (
 	"encoding/json"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -81,5 +83,28 @@ func TestHealth_TakesNoAdminPortForAnotherService(t *testing.T) {
 		if got := imageHealth(t, c.flags...); got.code != c.want {
 			t.Errorf("RATELIMIT_GRPC=%s, flags %q: %+v, want exit code %d", c.grpc, c.flags, got, c.want)
 		}
+	}
+}
+
+// Docker can give every container HTTPS_PROXY.
+func TestHealth_UsesAProxyOnlyForARemoteAddress(t *testing.T) {
+	s := startServe(t, nil, "--policies", policyFile(t, mesh))
+	var calls atomic.Int32
+	proxy := kit.Backend(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		calls.Add(1)
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	t.Setenv("HTTPS_PROXY", "http://"+proxy)
+	t.Setenv("NO_PROXY", "localhost,127.0.0.1")
+	t.Setenv("RATELIMIT_ADMIN", s.Admin)
+	_, port, _ := net.SplitHostPort(s.GRPC)
+	for _, host := range []string{"0.0.0.0", ""} {
+		t.Setenv("RATELIMIT_GRPC", host+":"+port)
+		if got := imageHealth(t); got.code != exitOK || calls.Load() != 0 {
+			t.Fatalf("with the host %q: %+v, after %d calls of the proxy", host, got, calls.Load())
+		}
+	}
+	if got := imageHealth(t, "--grpc", "192.0.2.1:"+port); got.code != exitFault || calls.Load() == 0 {
+		t.Errorf("with a remote address: %+v, after %d calls of the proxy", got, calls.Load())
 	}
 }
