@@ -70,12 +70,29 @@ func TestRunbooks_TheThrottlesPreviewShowsAMistake(t *testing.T) {
 		command, _, _ := strings.Cut(step, "\n")
 		preview += command + "\n"
 	}
-	for wrong, want := range map[string]string{"jwt_claim: team": "does not send jwt_claim team", "jwt_clam: org": "jwt_clam"} {
+	for wrong, want := range map[string]string{
+		"jwt_claim: team, if_missing: skip": "does not send jwt_claim team",
+		"jwt_clam: org, if_missing: skip":   "jwt_clam",
+		"jwt_claim: org":                    "denied            the request has no jwt_claim org",
+	} {
 		dir := t.TempDir()
 		kit.Write(t, dir+"/docs/runbooks/policies/limits.yaml", kit.Read(t, root+"docs/runbooks/policies/limits.yaml"))
-		script := `cd "$0"; export TMPDIR="$0" PATH="$1:$PATH"; exec 2>&1; ` + strings.Replace(preview, "jwt_claim: org", wrong, 1) + "true"
+		script := `cd "$0"; export TMPDIR="$0" PATH="$1:$PATH"; exec 2>&1; ` + strings.Replace(preview, "jwt_claim: org, if_missing: skip", wrong, 1) + "true"
 		if got := kit.Output(t, "sh", "-c", script, dir, filepath.Dir(kit.Binary(t))); !strings.Contains(got, want) {
 			t.Errorf("with %s, the preview prints:\n%s", wrong, got)
 		}
+	}
+}
+
+func TestRunbooks_TheCleanUpNeedsNotEveryFile(t *testing.T) {
+	t.Parallel()
+	steps, dir := runbookSteps(t, "under-attack.md"), t.TempDir()
+	for _, name := range []string{"zz-ours.yaml", "zz-other.yaml"} {
+		kit.Write(t, dir+"/policies/"+name, "")
+	}
+	cleanUp := steps[slices.IndexFunc(steps, func(step string) bool { return strings.HasPrefix(step, "rm ") }):]
+	got := kit.Output(t, "sh", "-ec", `cd "$0"; exec 2>&1; policies=policies attack=zz-ours; `+strings.Join(cleanUp, "\n"), dir)
+	if got != "policies/zz-other.yaml\n" {
+		t.Errorf("the clean-up prints %q, want only the file of the other incident", got)
 	}
 }
