@@ -59,6 +59,7 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}-dashboards
   labels: {grafana_dashboard: "1"}         # what the sidecar of Grafana's chart looks for
+  annotations: {kustomize.toolkit.fluxcd.io/substitute: disabled} # Flux would replace the variables of Grafana.
 data:
   {{- .AsConfig | nindent 2 }}
 {{- end }}
