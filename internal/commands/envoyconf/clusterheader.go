@@ -70,5 +70,5 @@ func (v *virtualHost) clusterHeaders(route *matcher, isGuarded bool) []string {
 	if !isGuarded {
 		targets = slices.Concat(targets, []*yaml.Node{action}, Items(Get(action, "weighted_clusters", "clusters")))
 	}
-	return slices.Compact(HeaderNames(targets, "cluster_header"))
+	return slices.Compact(slices.Sorted(slices.Values(HeaderNames(targets, "cluster_header"))))
 }
