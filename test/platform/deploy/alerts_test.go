@@ -74,16 +74,6 @@ func TestAlerts_PassPromtool(t *testing.T) {
 	run(t, "deploy/prometheus", nil, "promtool", "test", "rules", "ratelimit.test.yaml")
 }
 
-// vmalert stores the result of a recording rule late. An alert that compares it with a fresh scrape would never fire.
-func TestEnvoyAlerts_ReadOnlyRecordedSeries(t *testing.T) {
-	scraped := regexp.MustCompile(`\bup\b|__name__|[^:]envoy_`)
-	for _, r := range readRules(t, "envoy.rules.yaml") {
-		if r.Alert != "" && scraped.MatchString(r.Expr) {
-			t.Errorf("%s reads a scraped series: record it first", r.Alert)
-		}
-	}
-}
-
 var (
 	metricName = regexp.MustCompile(`\b((ratelimit|redis)[_:][a-z0-9_:]+|ALERTS)`)
 	labelValue = regexp.MustCompile(`"[^"]*"`)

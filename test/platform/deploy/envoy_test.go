@@ -181,6 +181,33 @@ func envoySamples(t *testing.T, admin string) map[string]int {
 	return samples
 }
 
+// vmalert stores the result of a recording rule late. Here, the rules cannot see the last seconds of a recorded series.
+func TestEnvoyAlerts_PageIfRecordedSeriesAreStoredLate(t *testing.T) {
+	t.Parallel()
+	selector := regexp.MustCompile(`(record: )?(ratelimit:\w+:\w+)(?:\[(\d+)s\]|\[1h\])?`)
+	rules := kit.Read(t, "../../../deploy/prometheus/envoy.rules.yaml")
+	for _, delay := range []int{5, 10} {
+		late := kit.TempFile(t, "rules.yaml", selector.ReplaceAllStringFunc(rules, func(text string) string {
+			parts := selector.FindStringSubmatch(text)
+			if parts[1] != "" {
+				return text
+			}
+			if seconds, err := strconv.Atoi(parts[3]); err == nil {
+				text = fmt.Sprintf("%s[%ds]", parts[2], seconds-delay)
+			}
+			return fmt.Sprintf("%s offset %ds", text, delay)
+		}))
+		testRules(t, late, 5*time.Second, ruleCase{
+			name: fmt.Sprint(delay, " s late"), interval: 15 * time.Second,
+			input: map[string]string{
+				"up": "1x12", "envoy_cluster_ratelimit_ok": "0+100x12", "envoy_cluster_ratelimit_error": "0+100x12",
+			},
+			query: `count(ALERTS{alertstate="firing", severity="page"})`,
+			want:  map[string][]string{"150s": {"{}"}, "155s": {"{}"}, "160s": {"{}"}},
+		})
+	}
+}
+
 // continuing returns series in which the counters rise every 10 s as they did between two scrapes.
 func continuing(before, after map[string]int) map[string]string {
 	input := map[string]string{}
