@@ -208,6 +208,21 @@ func TestEnvoyAlerts_PageIfRecordedSeriesAreStoredLate(t *testing.T) {
 	}
 }
 
+// With a failed call every 12 s, most scrapes find no new error.
+func TestEnvoyAlerts_PageForAQuietProxyThatIsScrapedOften(t *testing.T) {
+	t.Parallel()
+	var counts []string
+	for second := 0; second <= 120; second += 5 {
+		counts = append(counts, fmt.Sprint(second/12))
+	}
+	testRules(t, "../../../deploy/prometheus/envoy.rules.yaml", 5*time.Second, ruleCase{
+		interval: 5 * time.Second,
+		input:    map[string]string{"up": "1x24", "envoy_cluster_ratelimit_error": strings.Join(counts, " ")},
+		query:    `count(ALERTS{alertstate="firing", severity="page"})`,
+		want:     map[string][]string{"2m": {"{}"}},
+	})
+}
+
 // continuing returns series in which the counters rise every 10 s as they did between two scrapes.
 func continuing(before, after map[string]int) map[string]string {
 	input := map[string]string{}
