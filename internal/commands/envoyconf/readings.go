@@ -123,9 +123,14 @@ func routeCoverage(s *match.Spec) coverage {
 	return coverage{spec, match.NewIndex([]*match.Spec{spec}, nil)}
 }
 
+// hostSamples returns requests to a virtual host that the policy may cover.
+func (c coverage) hostSamples(v *virtualHost) []request {
+	return c.samples(&matcher{path: "/", isPrefix: true}, v.hosts)
+}
+
 // mayCover tells whether a sample of the route's requests, or of the policy's, belongs to both.
 func (c coverage) mayCover(v *virtualHost, route *matcher) bool {
-	samples := slices.Concat(c.samples(route, v.hosts), c.samples(&matcher{path: "/", isPrefix: true}, v.hosts))
+	samples := slices.Concat(c.samples(route, v.hosts), c.hostSamples(v))
 	return slices.ContainsFunc(samples, func(r request) bool {
 		return v.routes.firstMatch(r, route) == route && c.applies(r)
 	})

@@ -92,6 +92,8 @@ func TestEnvoyGateway_WarnsOfSideEffects(t *testing.T) {
 		{beforeAuth, second + judges + buffer("targetRefs: [{kind: Gateway, name: b}], requestBuffer: {limit: 4Ki}"), lifted, ""},
 		{beforeAuth, second + judges + buffer("targetSelectors: [{kind: Gateway}], requestBuffer: {limit: 4Ki}"), moved, lifted},
 		{beforeAuth, judges + buffer(onGateway+"requestBuffer: {limit: 4Ki}") + traffic(orders), lifted, ""},
+		{beforeAuth, second + judges + buffer(onGateway+"requestBuffer: {limit: 4Ki}") + traffic("targetRefs: [{kind: Gateway, name: b}], requestBuffer: {limit: 4Ki}"), moved, lifted},
+		{beforeAuth, second + judges + buffer(onGateway+"requestBuffer: {limit: 4Ki}") + traffic("targetRefs: [{kind: Gateway, name: b}], requestBuffer: {limit: 5Ki}"), lifted, ""},
 		{quietly, second + wholeGateway, "", ""},
 		{quietly, wholeGateway + traffic(orders), "pass unread", ""},
 		{quietly, wholeGateway + traffic(orders+"mergeType: StrategicMerge"), "", ""},

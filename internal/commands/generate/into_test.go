@@ -749,10 +749,11 @@ func TestInto_WarnsOfAKeyHeaderOnARouteThatNoSampleRequestFits(t *testing.T) {
 		"nothing overwrites it":      {other, regex, warning},
 		"only another route does":    {mutation, regex + off + rest, warning},
 		"every route overwrites it":  {mutation, regex + rest, ""},
+		"a regex of another host":    {mutation, regex + "}]}, {domains: [www], routes: [" + regex + off, ""},
 		"no route fits the policy":   {other, "{match: {prefix: /other}, route: {cluster: app}", warning},
 		"an uncovered route is open": {mutation, "{match: {prefix: /other}, route: {cluster: app}" + off + rest, ""},
 	} {
-		run := intoRun{fields: `match: {path: "/v1/users/{id}"}, per: {c: {header: x-customer}}, fail_mode: fail_closed`, tellsOfChosenHeaders: true}
+		run := intoRun{fields: `match: {hosts: [api], path: "/v1/users/{id}"}, per: {c: {header: x-customer}}, fail_mode: fail_closed`, tellsOfChosenHeaders: true}
 		file := bootstrapWith("", httpAt("a", "80", "app", c.filter))
 		_, warnings := run.on(t, strings.Replace(file, "{route: {cluster: app}", c.routes, 1))
 		wantWarning(t, name, warnings, c.want)
