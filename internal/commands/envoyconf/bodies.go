@@ -42,7 +42,7 @@ func holdOf(c Config, onRoute *yaml.Node) *hold {
 		}
 		return &hold{sizeOf(body), true}
 	case "ext_proc":
-		holds = HasValue(requestBodyMode(c, onRoute), "BUFFERED", "2")
+		holds = HasValue(Items(Get(processingMode(c, onRoute), "request_body_mode")), "BUFFERED", "2")
 		if !holds && IsTrue(c.Fields, "allow_mode_override") {
 			return &hold{}
 		}
@@ -69,10 +69,9 @@ func holdOf(c Config, onRoute *yaml.Node) *hold {
 	return &hold{isCertain: true}
 }
 
-// requestBodyMode returns that of an ext_proc filter on a route.
-func requestBodyMode(c Config, onRoute *yaml.Node) []*yaml.Node {
-	mode := cmp.Or(Get(onRoute, "overrides", "processing_mode"), Get(c.Fields, "processing_mode"))
-	return Items(Get(mode, "request_body_mode"))
+// processingMode returns that of an ext_proc filter on a route.
+func processingMode(c Config, onRoute *yaml.Node) *yaml.Node {
+	return cmp.Or(Get(onRoute, "overrides", "processing_mode"), Get(c.Fields, "processing_mode"))
 }
 
 func sizeOf(config *yaml.Node) uint64 {

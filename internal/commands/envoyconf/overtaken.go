@@ -31,14 +31,28 @@ func hasRequestMode(bandwidthLimit *yaml.Node) bool {
 // NamesFirewall tells whether a text in the settings of some code names Coraza. Most other code reads only headers.
 func NamesFirewall(text string) bool { return strings.Contains(strings.ToLower(text), "coraza") }
 
+// buffering says whether a buffer filter stands ahead of another filter.
+type buffering int
+
+const (
+	noBuffer buffering = 1 + iota
+	// bufferIsOff means that the route has turned it off, as for a stream.
+	bufferIsOff
+	// buffered means that the filter gets a body in one part.
+	buffered
+)
+
+const ownListenerRemedy = "give the limits a listener of their own, with --listener"
+
 // overtakenOn finds the filters that a stage overtakes on a route.
 func overtakenOn(v *virtualHost, route *matcher, filters []*Filter) (harms []Harm) {
 	var (
 		// pending are the harms to the filters so far, if a stage follows.
 		pending []Harm
 		// next is the first filter of the user's behind a stage. A buffer behind that would lose its size limit.
-		next                 *Filter
-		isBehind, isBuffered bool
+		next     *Filter
+		isBehind bool
+		ahead    = noBuffer
 	)
 	for _, f := range filters {
 		onRoute, isOn := v.settings(route, f)
@@ -48,25 +62,33 @@ func overtakenOn(v *virtualHost, route *matcher, filters []*Filter) (harms []Har
 		if isBehind && !f.isGenerated {
 			next = cmp.Or(next, f)
 		}
+		if f.own.Kind == "buffer" && isOn {
+			ahead = buffered
+		} else if f.own.Kind == "buffer" && onRoute != nil {
+			ahead = max(ahead, bufferIsOff)
+		}
 		if mayBeOn := isOn || route.node == nil; f.isGenerated || !mayBeOn {
 			continue
 		}
 		for _, config := range f.configs {
-			if h := f.overtaken(config, onRoute, isBuffered, cmp.Or(next, f)); h != nil {
+			if h := f.overtaken(config, onRoute, ahead, cmp.Or(next, f)); h != nil {
 				if !isOn {
 					h.Certainty = Guessed
 				}
 				pending = append(pending, Harm{"the filter " + f.Name + " " + h.Problem, h.Remedy + afterBodyRemedy, h.Certainty})
 			}
 		}
-		isBuffered = isBuffered || isOn && f.own.Kind == "buffer"
 	}
 	return harms
 }
 
-// overtaken returns what a later stage does to one configuration of the filter, or nil. IsBuffered is true if the
-// filter gets a body in one part. A buffer for it belongs ahead of next.
-func (f *Filter) overtaken(c Config, onRoute *yaml.Node, isBuffered bool, next *Filter) *Harm {
+// overtaken returns what a later stage does to one configuration of the filter, or nil. A buffer for it belongs ahead
+// of next.
+func (f *Filter) overtaken(c Config, onRoute *yaml.Node, ahead buffering, next *Filter) *Harm {
+	remedy := bufferRemedy(anySize, next)
+	if ahead == bufferIsOff {
+		remedy = "turn it off where the buffer is off, or " + ownListenerRemedy
+	}
 	switch c.Kind {
 	case "bandwidth_limit":
 		if Get(onRoute, "stat_prefix") == nil { // The route at most turns the filter on.
@@ -76,19 +98,32 @@ func (f *Filter) overtaken(c Config, onRoute *yaml.Node, isBuffered bool, next *
 			return &Harm{CutBodyProblem, f.throttleRemedy(), Certain}
 		}
 	case "ext_proc":
-		switch mode := requestBodyMode(c, onRoute); {
-		case IsTrue(c.Fields, "observability_mode"):
-		case HasValue(mode, "STREAMED", "1") && !isBuffered:
-			return &Harm{CutBodyProblem, bufferRemedy(anySize, next), Certain}
-		case HasValue(mode, "FULL_DUPLEX_STREAMED", "4"): // The processor can split a buffered body again.
-			return &Harm{CutBodyProblem, "give the limits a listener of their own", Suspected}
+		if !IsTrue(c.Fields, "observability_mode") {
+			return overtakenProcessor(processingMode(c, onRoute), ahead, remedy)
 		}
 	case "dynamic_modules", "golang", "wasm":
-		if !isBuffered {
-			return &Harm{UnreadBodyProblem, "if it does, " + bufferRemedy(anySize, next), certainIf(f.isFirewall, Guessed)}
+		if ahead != buffered {
+			return &Harm{UnreadBodyProblem, "if it does, " + remedy, certainIf(f.isFirewall, Guessed)}
 		}
 	}
 	return nil
+}
+
+// overtakenProcessor judges the processing_mode of an ext_proc filter. If that does not wait for an answer to the
+// headers, the call to the service begins while the processor has the body, even a buffered one.
+func overtakenProcessor(mode *yaml.Node, ahead buffering, remedy string) *Harm {
+	body := Items(Get(mode, "request_body_mode"))
+	skipsHeaders := HasValue(Items(Get(mode, "request_header_mode")), "SKIP", "2")
+	switch {
+	case HasValue(body, "FULL_DUPLEX_STREAMED", "4"): // The processor can split a buffered body again.
+		return &Harm{CutBodyProblem, ownListenerRemedy, certainIf(ahead != buffered || skipsHeaders, Suspected)}
+	case HasValue(body, "STREAMED", "1", "BUFFERED_PARTIAL", "3") && skipsHeaders:
+		return &Harm{CutBodyProblem, "set its request_header_mode to SEND, or " + ownListenerRemedy, Certain}
+	case HasValue(body, "STREAMED", "1") && ahead != buffered:
+		return &Harm{CutBodyProblem, remedy, Certain}
+	default:
+		return nil
+	}
 }
 
 func (f *Filter) throttleRemedy() string {

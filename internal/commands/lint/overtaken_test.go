@@ -1,6 +1,7 @@
 package lint_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -21,21 +22,28 @@ func TestRun_NamesTheFiltersThatTheLimitsOvertake(t *testing.T) {
 		throttle = filter("bandwidth_limit.v3.BandwidthLimit", "stat_prefix: a, enable_mode: REQUEST")
 		cors     = filter("cors.v3.Cors", "")
 	)
+	const skip = ", request_header_mode: SKIP"
 	const setting = `{"@type": type.googleapis.com/envoy.config.route.v3.FilterConfig, `
 	set := load(t, "{domain: mesh, policies: [{endpoint_id: a, match: {}, token_bucket: {rate: 1/s}, fail_mode: fail_closed}]}")
-	// Want has what generate prints, and the status in lint.
+	// Want has what generate prints, the status in lint, and after a colon a part of the remedy.
 	for name, c := range map[string]struct{ filters, onHost, want string }{
-		"a firewall":          {firewall, "", "warning warn"},
+		"a firewall":          {firewall, "", "warning warn: put a buffer filter"},
 		"other Wasm":          {filter("wasm.v3.Wasm", ""), "", "note pass"},
 		"a buffer ahead":      {buffer + firewall, "", ""},
 		"a buffer behind":     {firewall + buffer, "", "warning warn"},
-		"the buffer is off":   {buffer + firewall, "buffer: " + setting + "disabled: true}", "warning warn"},
+		"the buffer is off":   {buffer + firewall, "buffer: " + setting + "disabled: true}", "warning warn: turn it off where the buffer is off"},
 		"the firewall is off": {firewall, "wasm: " + setting + "disabled: true}", ""},
 		"a streamed body":     {processor("STREAMED", ""), "", "warning warn"},
 		"a buffer for that":   {buffer + processor("STREAMED", ""), "", ""},
 		"an observer":         {processor("STREAMED", "observability_mode: true"), "", ""},
 		"only headers":        {processor("NONE", ""), "", ""},
 		"a route streams":     {processor("NONE", ""), `ext_proc: {"@type": x.Y, overrides: {processing_mode: {request_body_mode: STREAMED}}}`, "warning warn"},
+		"no headers":          {buffer + processor("STREAMED"+skip, ""), "", "warning warn: request_header_mode to SEND"},
+		"a part":              {processor("BUFFERED_PARTIAL", ""), "", ""},
+		"a part, no headers":  {buffer + processor("BUFFERED_PARTIAL"+skip, ""), "", "warning warn: request_header_mode to SEND"},
+		"all, no headers":     {processor("BUFFERED"+skip, ""), "", ""},
+		"unbuffered duplex":   {processor("FULL_DUPLEX_STREAMED", ""), "", "warning warn: with --listener"},
+		"duplex, no headers":  {buffer + processor("FULL_DUPLEX_STREAMED"+skip, ""), "", "warning warn"},
 		"full duplex":         {buffer + processor("FULL_DUPLEX_STREAMED", ""), "", "warning pass"},
 		"a throttle last":     {cors + throttle, "", ""},
 		"a throttle earlier":  {buffer + throttle + cors, "", "warning warn"},
@@ -58,7 +66,8 @@ func TestRun_NamesTheFiltersThatTheLimitsOvertake(t *testing.T) {
 		for _, r := range found.Results {
 			got = append(got, r.Status.String())
 		}
-		if err != nil || strings.Join(got, " ") != c.want {
+		want, remedy, _ := strings.Cut(c.want, ": ")
+		if err != nil || strings.Join(got, " ") != want || !strings.Contains(fmt.Sprint(found.Results), remedy) {
 			t.Errorf("%s: got %q, want %q: %v %+v", name, got, c.want, err, found.Results)
 		}
 	}
