@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -279,17 +280,30 @@ func (s *Set) proxy(n *Node, source string) error {
 	return nil
 }
 
+// dirMark stands for a node's directory while a template is rendered, because that takes only plain words.
+const dirMark = "@REDIS_DIR@"
+
+var pathWithMark = regexp.MustCompile(dirMark + `\S*`)
+
+// quoted returns a path as one word of a configuration file.
+func quoted(path string) string {
+	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(path) + `"`
+}
+
 // files renders the templates, and puts the lines of this set at the end of the main one, where they override.
 func (s *Set) files(name string, spec nodeSpec, r recipe) (map[string]string, error) {
 	values := s.values()
 	maps.Copy(values, r.values)
-	values["REDIS_DIR"] = filepath.Dir(spec.config)
+	values["REDIS_DIR"] = dirMark
 	files := map[string]string{}
 	for _, template := range r.templates {
 		text, err := redisconf.Render(template, values)
 		if err != nil {
 			return nil, err
 		}
+		text = pathWithMark.ReplaceAllStringFunc(text, func(path string) string {
+			return quoted(filepath.Dir(spec.config) + strings.TrimPrefix(path, dirMark))
+		})
 		if strings.HasSuffix(template, ".acl") && s.cfg.Secrets == nil {
 			text = openACL(s.cfg.Password)
 		}
@@ -313,7 +327,7 @@ func (s *Set) files(name string, spec nodeSpec, r recipe) (map[string]string, er
 // listenLines say where the node listens.
 func (s *Set) listenLines(spec nodeSpec) []string {
 	if s.cfg.Unix {
-		return []string{"port 0", "unixsocket " + spec.direct}
+		return []string{"port 0", "unixsocket " + quoted(spec.direct)}
 	}
 	_, port, _ := net.SplitHostPort(spec.direct)
 	return s.cfg.TLS.lines(port)

@@ -187,3 +187,14 @@ func TestStandalone_StartsInARelativeDirectory(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// The demo keeps these files in the checkout.
+func TestSet_StartsInAnyDirectory(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("needs Redis")
+	}
+	dir := func() string { return filepath.Join(t.TempDir(), `My "Projects"`, "größe") }
+	labtest.NewSentinel(t, lab.Config{Dir: dir()})
+	labtest.NewCluster(t, lab.Config{Dir: dir()})
+}

@@ -43,7 +43,7 @@ func (c *Certificates) lines(port string) []string {
 		return []string{"port " + port}
 	}
 	return []string{
-		"port 0", "tls-port " + port, "tls-replication yes", "tls-ca-cert-file " + c.CAFile,
-		"tls-cert-file " + c.ServerCertFile, "tls-key-file " + c.ServerKeyFile,
+		"port 0", "tls-port " + port, "tls-replication yes", "tls-ca-cert-file " + quoted(c.CAFile),
+		"tls-cert-file " + quoted(c.ServerCertFile), "tls-key-file " + quoted(c.ServerKeyFile),
 	}
 }
