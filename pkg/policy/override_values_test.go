@@ -325,6 +325,14 @@ func TestOverrides_ReadJSONAsLibrariesWriteIt(t *testing.T) {
 	}
 }
 
+func TestOverrides_AnInvalidEscapeQuotesNoValue(t *testing.T) {
+	const text = `{"overrides": [{"policy": "api", "when": {"tenant": "CORP\ursula"}, "always": "deny"}]}`
+	loaded := policy.Own.Compile([]policy.File{{Name: "p.yaml", Content: []byte(plans)}, {Name: "t.json", Content: []byte(text)}})
+	if got := loaded.Unclear.Error() + loaded.Faults["shop"].Error(); !strings.HasSuffix(got, `write a backslash as \\`) {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestOverrides_ACountedExportIsRejectedWhereverItIsCutOff(t *testing.T) {
 	const block = "- limits:\n    monthly: 5000\n  policy: api\n  when:\n    plan: pro\n    tenant: acme\n  until: 2127-01-31 00:00:00+01:00\n"
 	const flow = "- {policy: api, when: {tenant: acme}, limits: {monthly: 5000}}"

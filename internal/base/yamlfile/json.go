@@ -38,6 +38,9 @@ func invalidJSON(name string, content []byte) (_ []Fault, isCutOff bool) {
 	}
 	f := Fault{File: name, Text: "not JSON: " + syntax.Error()}
 	f.Line, f.Column = lineAndColumn(content, int(syntax.Offset)-1)
+	if strings.Contains(f.Text, "escape") { // Go 1.27 quotes what follows the backslash, which can be a client's name.
+		f.Text = `not JSON: a string has an invalid escape sequence: write a backslash as \\`
+	}
 	lacksBrace := !bytes.HasSuffix(bytes.TrimSpace(content), []byte("}"))
 	isCutOff = strings.Contains(f.Text, "unexpected end") || int(syntax.Offset) == len(content) && lacksBrace
 	if isCutOff {

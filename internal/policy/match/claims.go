@@ -52,7 +52,9 @@ func (r *Request) SetJSON(a Attribute, encoded string) {
 		return
 	}
 	var value any
-	_ = json.Unmarshal([]byte(encoded), &value) // After an error, the request has no value.
+	if json.Unmarshal([]byte(encoded), &value) != nil {
+		value = nil // Go 1.27 stores 0 for a number that is too large.
+	}
 	r.Set(a.Key(), scalarText(value))
 }
 
