@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -16,9 +17,11 @@ import (
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
 
-// systemdUnit returns the unit with the program of this checkout.
+// systemdUnit returns the unit with the program of this checkout. The link keeps a space in its path out of ExecStart.
 func systemdUnit(t *testing.T) string {
-	return strings.ReplaceAll(kit.Read(t, "../../../deploy/systemd/ratelimit.service"), "/usr/local/bin/ratelimit", kit.Binary(t))
+	link := filepath.Join(t.TempDir(), "ratelimit")
+	kit.Check(t, os.Symlink(kit.Binary(t), link))
+	return strings.ReplaceAll(kit.Read(t, "../../../deploy/systemd/ratelimit.service"), "/usr/local/bin/ratelimit", link)
 }
 
 func TestSystemdUnit_IsValid(t *testing.T) {
