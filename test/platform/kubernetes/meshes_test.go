@@ -61,7 +61,7 @@ func (s *site) generatedPatches(t *testing.T, chart string, others []visitor) {
 		s.await(t, `[ "$(curl -s -o /dev/null -w '%{http_code}' http://`+s.envoy+`:10000`+path+`)" = `+status+` ]`)
 	}
 	s.scene(t, "Generate", others, func(t *testing.T) {
-		s.run(t, `cp test/platform/kubernetes/testdata/gateway-policies.yaml `+dir+`/policies.yaml; ln -s $PWD/deploy `+dir+`
+		s.run(t, `cp test/platform/kubernetes/testdata/gateway-policies.yaml `+dir+`/policies.yaml; ln -s "$PWD/deploy" `+dir+`
 			helm install ratelimit deploy/helm/ratelimit -n limits --create-namespace --wait --set image=$IMAGE \
 				--set redis.url=redis://redis.redis.svc.cluster.local:6379 --set 'flags={--budget=900ms}' \
 				--set-file policies=`+dir+`/policies.yaml`)
