@@ -217,9 +217,13 @@ func TestEnvoyAlerts_PageForAQuietProxyThatIsScrapedOften(t *testing.T) {
 	}
 	testRules(t, "../../../deploy/prometheus/envoy.rules.yaml", 5*time.Second, ruleCase{
 		interval: 5 * time.Second,
-		input:    map[string]string{"up": "1x24", "envoy_cluster_ratelimit_error": strings.Join(counts, " ")},
-		query:    `count(ALERTS{alertstate="firing", severity="page"})`,
-		want:     map[string][]string{"2m": {"{}"}},
+		input: map[string]string{
+			"up": "1x24", "envoy_cluster_ratelimit_error": strings.Join(counts, " "),
+			// A release of the chart records the same proxy. A rule that matches both series must not fail for that.
+			`ratelimit:envoy_errors:sum{installation="other"}`: "0x24",
+		},
+		query: `count(ALERTS{alertstate="firing", severity="page"})`,
+		want:  map[string][]string{"2m": {"{}"}},
 	})
 }
 
