@@ -50,7 +50,7 @@ func TestHostNames_CanBeRepairedAfterAFailover(t *testing.T) {
 	}
 	s.resetSentinels()
 	s.wantWarning(s.cfg, "knows the master as 127.0.0.1")
-	s.failOver(func() { kit.Check(t, s.sentinels[0].Do(t.Context(), "sentinel", "failover", lab.MasterName).Err()) })
+	s.forceFailover()
 	s.resetSentinels()
 	s.wantNoWarning()
 	s.crashMaster()
@@ -97,6 +97,7 @@ func newNamedSet(t *testing.T, sentinelLines, nodeLines []string) *namedSet {
 	for _, addr := range addrs {
 		s.startSentinel(addr, secrets, sentinelLines)
 	}
+	s.setPeriods(shortPeriods)
 	s.cfg = patient("sentinel://" + strings.Join(addrs, ",") + "/" + lab.MasterName)
 	s.cfg.Data = access(lab.Login{Username: "ratelimit", Password: secrets.Service})
 	s.cfg.Sentinels = access(lab.Login{Username: "ratelimit", Password: secrets.SentinelService})
@@ -125,8 +126,19 @@ func (s *namedSet) startSentinel(addr string, secrets *lab.Secrets, lines []stri
 	kit.AwaitReady(t, p, lab.Listens(addr))
 	client := redisconn.NewClient(redisconn.Target{Address: addr, Username: "operator", Password: redisconn.Secret(secrets.Operator)}, testTimeout)
 	t.Cleanup(func() { _ = client.Close() })
-	kit.Check(t, client.Do(t.Context(), "sentinel", "debug", "info-period", 200, "publish-period", 200).Err())
 	s.sentinels = append(s.sentinels, client)
+}
+
+// How often Sentinels look and talk, in milliseconds: to save time, and as Redis has it.
+const (
+	shortPeriods = "info-period 200 publish-period 200"
+	usualPeriods = "info-period 10000 publish-period 2000"
+)
+
+func (s *namedSet) setPeriods(periods string) {
+	for _, sentinel := range s.sentinels {
+		kit.Check(s.t, sentinel.Do(s.t.Context(), words("sentinel debug "+periods)...).Err())
+	}
 }
 
 // awaitHealth waits until the other data nodes follow the master, and all Sentinels have seen that.
@@ -194,13 +206,28 @@ func (s *namedSet) crashMaster() {
 	old := s.nodes[s.master]
 	s.failOver(func() {
 		old.Kill()
-		for _, sentinel := range s.sentinels {
-			labtest.Eventually(s.t, "the switch", func() bool {
-				return strings.Contains(sentinel.Info(s.t.Context(), "sentinel").Val(), ":"+kit.Port(s.nodes[s.master].Addr())+",")
-			})
-		}
+		s.awaitSwitch()
 		old.Restart()
 	})
+}
+
+// forceFailover needs the usual periods. While the old master lives, the other Sentinels undo a promotion of which they
+// have not heard in four publish periods, and the leader takes a second to see and announce it.
+func (s *namedSet) forceFailover() {
+	s.failOver(func() {
+		s.setPeriods(usualPeriods)
+		kit.Check(s.t, s.sentinels[0].Do(s.t.Context(), "sentinel", "failover", lab.MasterName).Err())
+		s.awaitSwitch()
+		s.setPeriods(shortPeriods)
+	})
+}
+
+func (s *namedSet) awaitSwitch() {
+	for _, sentinel := range s.sentinels {
+		labtest.Eventually(s.t, "the switch", func() bool {
+			return strings.Contains(sentinel.Info(s.t.Context(), "sentinel").Val(), ":"+kit.Port(s.nodes[s.master].Addr())+",")
+		})
+	}
 }
 
 func (s *namedSet) resetSentinels() {
