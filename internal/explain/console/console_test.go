@@ -1,6 +1,7 @@
 package console_test
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,8 +16,10 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/explain/console"
+	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
 // replica returns the address of an admin port that has these pages.
@@ -41,9 +44,16 @@ func healthy(id, version string) map[string]string {
 		"store": {"name": "Redis", "servers": [{}], "keyspace": "0"}, "trend": {"requests": [7, 3]}}`, id, version)}
 }
 
+// show waits for all replicas, because on a busy machine a healthy one can miss the deadline of console.Replicas.
 func show(addresses ...string) string {
+	return overview(func(ctx context.Context, q summary.Query) *summary.Service {
+		return problems.OfService(summary.Fetch(ctx, addresses, q))
+	})
+}
+
+func overview(read func(context.Context, summary.Query) *summary.Service) string {
 	w := httptest.NewRecorder()
-	console.New(console.Config{Read: console.Replicas(addresses), Policies: func() *policy.Set { return nil }}).
+	console.New(console.Config{Read: read, Policies: func() *policy.Set { return nil }}).
 		ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
 	return w.Body.String()
 }
@@ -57,7 +67,6 @@ func TestOverview_SaysWhatIsWrongWithAReplica(t *testing.T) {
 		"nothing":        {healthy("b", "v1"), []string{"Nothing needs you", "All 2 replicas", "20 in all"}},
 		"the same again": {healthy("a", "v1"), []string{"Nothing needs you", "1 replica", "10 in all"}},
 		"other policies": {healthy("b", "v2"), []string{"<h1>The replicas have different policies", "v1: a (127.0.0.1:", ")\nv2: b (127.0.0.1:"}},
-		"hanging":        {map[string]string{"/summary": "hangs"}, []string{"<h1>No answer from 1 of 2 replicas", "no answer in time", "10 in all"}},
 		"no JSON":        {map[string]string{"/summary": script}, []string{"<h1>No answer from 1 of 2 replicas", "reading /summary"}},
 		"other JSON":     {map[string]string{"/summary": "null"}, []string{"not the admin port"}},
 		"older":          {map[string]string{"/state": `{"store": "Redis"}`}, []string{"<h1>An older release runs on 1 of 2 replicas"}},
@@ -88,6 +97,20 @@ func TestOverview_SaysWhatIsWrongWithAReplica(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestOverview_DoesNotWaitForAHangingReplica(t *testing.T) {
+	t.Parallel()
+	addresses := []string{replica(t, healthy("a", "v1")), replica(t, map[string]string{"/summary": "hangs"})}
+	var page string
+	labtest.Eventually(t, "a page with the requests of the healthy replica", func() bool {
+		page = overview(console.Replicas(addresses))
+		return strings.Contains(page, "10 in all")
+	})
+	if !strings.Contains(page, "<h1>No answer from 1 of 2 replicas") || !strings.Contains(page, "no answer in time") ||
+		strings.Contains(page, "NaN") {
+		t.Errorf("the page is\n%s", page)
 	}
 }
 
