@@ -248,6 +248,11 @@ func TestLookup_ASecondRemedyLeavesTheFirstInForce(t *testing.T) {
 			s, api := startAPI(t, "--policies", f.dir, "--policies", incidents, "--redis", f.redis, "--no-bucket-cache")
 			f.replicas, f.apis = []*service{s}, []string{api}
 			f.startConsole(s.Admin, "--policies", incidents)
+			awaitRoom := func(tenants ...string) {
+				for _, tenant := range tenants {
+					labtest.Eventually(t, "the remedy helps "+tenant, func() bool { return f.passes(1, "/", fmt.Sprintf(`"x-tenant": %q`, tenant)) == 1 })
+				}
+			}
 			// The tenants of a round are looked up before any of their files is deployed.
 			for _, round := range [][]string{{"acme", "globex"}, {"initech"}, {"acme"}} {
 				files := map[string]string{}
@@ -259,13 +264,12 @@ func TestLookup_ASecondRemedyLeavesTheFirstInForce(t *testing.T) {
 				for name, text := range files {
 					kit.Write(t, filepath.Join(incidents, c.prefix+name), text)
 				}
+				awaitRoom(round...) // The console can load a file before the replica does.
 				for _, tenant := range append(round, "globex") {
 					f.looksUp("tenant="+tenant, "is within its limits")
 				}
 			}
-			for _, tenant := range []string{"acme", "globex", "initech"} {
-				labtest.Eventually(t, "the remedy helps "+tenant, func() bool { return f.passes(1, "/", fmt.Sprintf(`"x-tenant": %q`, tenant)) == 1 })
-			}
+			awaitRoom("acme", "globex", "initech")
 		})
 	}
 }
