@@ -109,7 +109,7 @@ func TestOverview_DoesNotWaitForAHangingReplica(t *testing.T) {
 		return strings.Contains(page, "10 in all")
 	})
 	if !strings.Contains(page, "<h1>No answer from 1 of 2 replicas") || !strings.Contains(page, "no answer in time") ||
-		strings.Contains(page, "NaN") {
+		strings.Contains(page, "<script>") || strings.Contains(page, "NaN") {
 		t.Errorf("the page is\n%s", page)
 	}
 }
