@@ -87,7 +87,7 @@ func TestLookup_GivesEachHiddenKeyItsOwnPlaceholder(t *testing.T) {
 	f.runReset(filled)
 	f.mustPass(1, 2, "/", client)
 	kit.Write(t, filepath.Join(f.dir, "zz-incident.yaml"), printed(filled, "overrides:"))
-	labtest.Eventually(t, "the remedy helps", func() bool { return f.passes(1, "/", client) == 1 })
+	f.awaitPass("/", client)
 }
 
 func TestLookup_FindsTheBucketsOfWhatIsTyped(t *testing.T) {

@@ -59,6 +59,14 @@ func (f *fleet) mustPass(want, n int, path, headers string) {
 	}
 }
 
+// awaitPass repeats a request until it passes.
+func (f *fleet) awaitPass(path, headers string) {
+	f.t.Helper()
+	labtest.Eventually(f.t, fmt.Sprintf("a request for %s with %s passes", path, headers), func() bool {
+		return f.passes(1, path, headers) == 1
+	})
+}
+
 func (f *fleet) looksUp(client string, texts ...string) (page string) {
 	f.t.Helper()
 	return f.shows("/lookup", url.Values{"client": {client}}, texts...)
@@ -117,7 +125,7 @@ func TestLookup_DecidesLikeAReplicaAndWritesNothing(t *testing.T) {
 			t.Parallel()
 			address, nodes := start(t)
 			f := newDesk(t, policies, address)
-			labtest.Eventually(t, "the replica decides", func() bool { return f.passes(1, "/", "") == 1 })
+			f.awaitPass("/", "")
 			for path, tenant := range map[string]string{
 				"/pages": "pages", "/queue": "queue", "/login": "login", "/chat": "chat", "/slots": "slots", "/quota": "one-quota",
 			} {
@@ -224,7 +232,7 @@ func TestLookup_AsksForAKeyThatSelectsTheLimits(t *testing.T) {
 
 	// Twice the limit would not help, and the remedy must not reach the requests with the larger plan.
 	kit.Write(t, filepath.Join(f.dir, "zz-incident.yaml"), printed(f.looksUp("tenant=acme plan=free", "{api: 12}"), "overrides:"))
-	labtest.Eventually(t, "the remedy helps", func() bool { return f.passes(1, "/", free) == 1 })
+	f.awaitPass("/", free)
 	f.mustPass(20, 20, "/", pro)
 
 	f.mustPass(3, 4, "/", `"x-tenant": "globex", "x-plan": "free"`)
@@ -248,28 +256,28 @@ func TestLookup_ASecondRemedyLeavesTheFirstInForce(t *testing.T) {
 			s, api := startAPI(t, "--policies", f.dir, "--policies", incidents, "--redis", f.redis, "--no-bucket-cache")
 			f.replicas, f.apis = []*service{s}, []string{api}
 			f.startConsole(s.Admin, "--policies", incidents)
-			awaitRoom := func(tenants ...string) {
-				for _, tenant := range tenants {
-					labtest.Eventually(t, "the remedy helps "+tenant, func() bool { return f.passes(1, "/", fmt.Sprintf(`"x-tenant": %q`, tenant)) == 1 })
-				}
-			}
+			headerOf := func(tenant string) string { return fmt.Sprintf(`"x-tenant": %q`, tenant) }
 			// The tenants of a round are looked up before any of their files is deployed.
 			for _, round := range [][]string{{"acme", "globex"}, {"initech"}, {"acme"}} {
 				files := map[string]string{}
 				for _, tenant := range round {
-					f.passes(10, "/", fmt.Sprintf(`"x-tenant": %q`, tenant))
+					f.passes(10, "/", headerOf(tenant))
 					page := f.looksUp("tenant="+tenant, "is denied by api", "Raise its limits")
 					files[regexp.MustCompile(` as (\S+\.yaml)`).FindStringSubmatch(page)[1]] = printed(page, "overrides:")
 				}
 				for name, text := range files {
 					kit.Write(t, filepath.Join(incidents, c.prefix+name), text)
 				}
-				awaitRoom(round...) // The console can load a file before the replica does.
+				for _, tenant := range round { // The console can load a file before the replica does.
+					f.awaitPass("/", headerOf(tenant))
+				}
 				for _, tenant := range append(round, "globex") {
 					f.looksUp("tenant="+tenant, "is within its limits")
 				}
 			}
-			awaitRoom("acme", "globex", "initech")
+			for _, tenant := range []string{"acme", "globex", "initech"} {
+				f.awaitPass("/", headerOf(tenant))
+			}
 		})
 	}
 }
@@ -293,7 +301,7 @@ func TestLookup_OffersOnlyRemediesThatHelp(t *testing.T) {
 	f.runReset(f.looksUp("twice", "is denied by"))
 	f.mustPass(1, 2, "/both", twice)
 	kit.Write(t, filepath.Join(f.dir, "zz-incident.yaml"), printed(f.looksUp("twice", "is denied by"), "overrides:"))
-	labtest.Eventually(t, "the remedy helps", func() bool { return f.passes(1, "/both", twice) == 1 })
+	f.awaitPass("/both", twice)
 }
 
 func TestLookup_OffersNoOverrideThatLowersAnotherAddress(t *testing.T) {
