@@ -129,10 +129,10 @@ func (s *namedSet) startSentinel(addr string, secrets *lab.Secrets, lines []stri
 	s.sentinels = append(s.sentinels, client)
 }
 
-// How often Sentinels look and talk, in milliseconds: to save time, and as Redis has it.
+// Milliseconds between the INFO calls of a Sentinel, and between its hello messages. The short ones save time.
 const (
-	shortPeriods = "info-period 200 publish-period 200"
-	usualPeriods = "info-period 10000 publish-period 2000"
+	shortPeriods   = "info-period 200 publish-period 200"
+	defaultPeriods = "info-period 10000 publish-period 2000"
 )
 
 func (s *namedSet) setPeriods(periods string) {
@@ -211,11 +211,11 @@ func (s *namedSet) crashMaster() {
 	})
 }
 
-// forceFailover needs the usual periods. While the old master lives, the other Sentinels undo a promotion of which they
-// have not heard in four publish periods, and the leader takes a second to see and announce it.
+// forceFailover sends SENTINEL FAILOVER under the default periods. The leader takes a second to announce the new master.
+// The other Sentinels demote it if they hear nothing for four publish periods, which is only 0.8 s with the short ones.
 func (s *namedSet) forceFailover() {
 	s.failOver(func() {
-		s.setPeriods(usualPeriods)
+		s.setPeriods(defaultPeriods)
 		kit.Check(s.t, s.sentinels[0].Do(s.t.Context(), "sentinel", "failover", lab.MasterName).Err())
 		s.awaitSwitch()
 		s.setPeriods(shortPeriods)
