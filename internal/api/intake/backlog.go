@@ -63,11 +63,21 @@ func (b *backlog) isOverloaded(now time.Time) bool {
 	return last != nil && now.Sub(*last) < overloadedFor || b.arrived.Load()+b.running.Load() > minCalls
 }
 
+// arrivalKey finds the function that stops watching the context of a call that has arrived.
+type arrivalKey struct{}
+
+// arrive counts a call until its handler begins or its context ends. gRPC runs no handler for some calls that it has
+// shown to admit, such as one that expires a moment later, but it ends the context of each.
+func (b *backlog) arrive(ctx context.Context) context.Context {
+	b.arrived.Add(1)
+	return context.WithValue(ctx, arrivalKey{}, context.AfterFunc(ctx, func() { b.arrived.Add(-1) }))
+}
+
 // begin notes that the handler of a call has begun.
-func (b *backlog) begin() {
+func (b *backlog) begin(ctx context.Context) {
 	b.running.Add(1)
-	if b.arrived.Add(-1) < 0 { // See endInterval.
-		b.arrived.Add(1)
+	if stop, ok := ctx.Value(arrivalKey{}).(func() bool); ok && stop() {
+		b.arrived.Add(-1)
 	}
 }
 
@@ -112,7 +122,6 @@ func (b *backlog) endInterval(now time.Time, length time.Duration) {
 		b.lastShed = now
 	case b.missedInARow == 0 && now.Sub(b.lastShed) > standingFor:
 		b.perSecond.Store(0)
-		b.arrived.Store(0) // gRPC itself rejects some malformed calls after they have arrived.
 	}
 }
 

@@ -10,7 +10,7 @@ func TestIsOverloaded_HoldsForAWhileAfterAMissedDeadlineAndWithManyCalls(t *test
 	synctest.Test(t, func(t *testing.T) {
 		in := New(Config{})
 		call := func(isExpired bool) {
-			in.backlog.begin()
+			in.backlog.begin(t.Context())
 			in.backlog.end(time.Now(), false, isExpired)
 		}
 		for _, step := range []struct {

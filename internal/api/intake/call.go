@@ -42,7 +42,7 @@ func Begin(ctx context.Context) *Call {
 	c := calls.Get().(*Call)
 	c.conn, c.stream = conn, grpc.ServerTransportStreamFromContext(ctx).(stream) // CheckGRPC has tried this.
 	c.deadline, _ = ctx.Deadline()
-	conn.intake.backlog.begin()
+	conn.intake.backlog.begin(ctx)
 	return c
 }
 

@@ -227,7 +227,7 @@ func TestIntake_ReadsCompressedCallsWithinItsMemory(t *testing.T) {
 }
 
 // rawCalls returns the bytes of a connection with so many calls. Unless they are complete, they lack their messages.
-func rawCalls(n int, areComplete bool) []byte {
+func rawCalls(n int, areComplete bool, headers ...hpack.HeaderField) []byte {
 	var all, block bytes.Buffer
 	all.WriteString(http2.ClientPreface)
 	framer, encoder := http2.NewFramer(&all, nil), hpack.NewEncoder(&block)
@@ -238,6 +238,9 @@ func rawCalls(n int, areComplete bool) []byte {
 			_ = encoder.WriteField(hpack.HeaderField{Name: name, Value: value})
 		}
 		_ = encoder.WriteField(hpack.HeaderField{Name: "content-type", Value: "application/grpc"})
+		for _, header := range headers {
+			_ = encoder.WriteField(header)
+		}
 		_ = framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1 + 2*i, BlockFragment: block.Bytes(), EndHeaders: true})
 		if areComplete {
 			_ = framer.WriteData(1+2*i, true, []byte("\x00\x00\x00\x00\x01x"))
