@@ -8,10 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/base/filestat"
 	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
@@ -183,23 +183,5 @@ func (s snapshot) equal(o snapshot) bool {
 // hasFilesOf tells whether the files are the same and have not changed.
 func (s snapshot) hasFilesOf(o snapshot) bool {
 	return s.faults.Error() == o.faults.Error() && slices.Equal(s.names, o.names) &&
-		slices.EqualFunc(s.infos, o.infos, func(a, b fs.FileInfo) bool {
-			if a == nil || b == nil {
-				return a == nil && b == nil
-			}
-			return os.SameFile(a, b) && a.Mode() == b.Mode() && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime()) &&
-				changeTime(a) == changeTime(b)
-		})
-}
-
-// changeTime returns the ctime of a file, or nil if the system has none. Unlike the mtime, cp -p cannot keep it.
-func changeTime(info fs.FileInfo) any {
-	if stat := reflect.Indirect(reflect.ValueOf(info.Sys())); stat.Kind() == reflect.Struct {
-		for _, name := range []string{"Ctim", "Ctimespec"} { // on Linux, and on macOS
-			if field := stat.FieldByName(name); field.IsValid() {
-				return field.Interface()
-			}
-		}
-	}
-	return nil
+		slices.EqualFunc(s.infos, o.infos, filestat.Unchanged)
 }

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
+	"github.com/honestlimit/ratelimit/internal/base/filestat"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/top"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -25,8 +25,8 @@ type Names struct {
 	path string
 
 	mu       sync.Mutex
-	modified time.Time
-	rejected error // why the file of that time cannot be used
+	file     os.FileInfo // when it was last read
+	rejected error       // why that version cannot be used
 	content  []byte
 	clients  *nameList
 	set      *policy.Set
@@ -97,7 +97,7 @@ func (n *Names) load() error {
 	if err != nil {
 		return err
 	}
-	if info.ModTime().Equal(n.modified) || n.content != nil && !info.Mode().IsRegular() {
+	if filestat.Unchanged(info, n.file) || n.content != nil && !info.Mode().IsRegular() {
 		return n.rejected
 	}
 	content, err := readNames(n.path, info.Size())
@@ -107,7 +107,7 @@ func (n *Names) load() error {
 	if err == nil {
 		err = n.parse(content)
 	}
-	if n.modified, n.rejected = info.ModTime(), nil; err != nil {
+	if n.file, n.rejected = info, nil; err != nil {
 		n.rejected = fmt.Errorf("%s: %w", n.path, err)
 	}
 	return n.rejected

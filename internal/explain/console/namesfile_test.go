@@ -138,6 +138,26 @@ func TestNames_RefuseAFileThatIsTooLargeAndKeepTheLastValidOne(t *testing.T) {
 	}
 }
 
+func TestNames_ReadACorrectedFileThatHasTheOldTime(t *testing.T) {
+	t.Parallel()
+	names, err := openNames(t, "a.csv", "t-1,Acme\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		content string
+		isValid bool
+	}{{"t-2,\"Globex\n", false}, {"t-2,Globex\n", true}} {
+		if err := errors.Join(os.WriteFile(names.path, []byte(c.content), 0o600), os.Chtimes(names.path, time.Time{}, time.Unix(1, 0))); err != nil {
+			t.Fatal(err)
+		}
+		warning := names.Warning(nil, nil)
+		if _, isKnown := names.labelled("globex"); isKnown != c.isValid || (warning == "") != c.isValid {
+			t.Errorf("%q: the client is known: %t, and the warning is %q", c.content, isKnown, warning)
+		}
+	}
+}
+
 func TestNames_FindEachOfManyRowsAndNoOther(t *testing.T) {
 	t.Parallel()
 	set, content := tenantPolicies(t), "name,tenant\n"
