@@ -55,8 +55,10 @@ func (s *Server) openPeerSource(reloaded func(policy.Status)) (err error) {
 	peer := s.cfg.DropIn
 	installed := func(now policy.Status) {
 		reloaded(now)
-		if peer.ControlPlane == nil && len(s.policies.Current().Domains()) == 0 {
-			return // the files have not arrived yet
+		// Only a control plane can say that there are no rules. Otherwise they have not arrived yet, or were rejected.
+		isEmptyOnPurpose := peer.ControlPlane != nil && now.LastError == ""
+		if len(s.policies.Current().Domains()) == 0 && !isEmptyOnPurpose {
+			return
 		}
 		select {
 		case <-s.configured:

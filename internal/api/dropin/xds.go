@@ -1,10 +1,12 @@
 package dropin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -42,6 +44,10 @@ const (
 	pingAfter = 6 * time.Minute
 )
 
+// errWithdrawn ends a call in which the control plane has stopped repeating a refused configuration. It has probably
+// returned to the last accepted version, which it sends again only in a new call.
+var errWithdrawn = errors.New("the refused configuration was withdrawn")
+
 // ControlPlane is a server that has the configuration, and speaks xDS.
 type ControlPlane struct {
 	// Address is host:port.
@@ -75,6 +81,15 @@ func (c *ControlPlane) dial(options ...grpc.DialOption) (*grpc.ClientConn, error
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxConfiguration)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter}),
 	}, options...)...)
+}
+
+// node describes this service to the control plane.
+func (c *ControlPlane) node() *corev3.Node {
+	node := &corev3.Node{Id: c.Node, Metadata: &structpb.Struct{Fields: map[string]*structpb.Value{}}}
+	for name, value := range c.Metadata {
+		node.Metadata.Fields[name] = structpb.NewStringValue(value)
+	}
+	return node
 }
 
 // Subscription has the configuration of a control plane installed, now and whenever it changes. While the control plane
@@ -114,7 +129,9 @@ func (s *Subscription) Run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		s.report(err)
+		if !errors.Is(err, errWithdrawn) {
+			s.report(err)
+		}
 		if answered {
 			pause = firstPause
 		}
@@ -133,26 +150,22 @@ func (s *Subscription) follow(whole context.Context) (answered bool, err error) 
 		return false, err
 	}
 	defer conn.Close()
-	ctx, cancel := context.WithCancel(metadata.NewOutgoingContext(whole, metadata.New(s.from.Headers)))
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(metadata.NewOutgoingContext(whole, metadata.New(s.from.Headers)))
+	defer cancel(nil)
 	stream, err := discoveryv3.NewAggregatedDiscoveryServiceClient(conn).StreamAggregatedResources(ctx)
 	if err != nil {
 		return false, err
 	}
-	node := &corev3.Node{Id: s.from.Node, Metadata: &structpb.Struct{Fields: map[string]*structpb.Value{}}}
-	for name, value := range s.from.Metadata {
-		node.Metadata.Fields[name] = structpb.NewStringValue(value)
-	}
 	// Without a version the answer is everything. That of an earlier call could by chance be that of something else now.
-	request := &discoveryv3.DiscoveryRequest{Node: node, TypeUrl: configType}
+	request := &discoveryv3.DiscoveryRequest{Node: s.from.node(), TypeUrl: configType}
 	refused := ""
+	stopWaiting := func() bool { return false } // for the next repetition of a refused configuration
 	for {
 		_ = stream.Send(request) // Recv tells why if this fails
 		response, err := stream.Recv()
-		if err == nil {
-			err = ctx.Err() // Answers that have arrived can still be read when ctx has ended.
-		}
-		if err != nil {
+		stopWaiting()
+		// Answers that have arrived can still be read when ctx has ended.
+		if err = cmp.Or(context.Cause(ctx), err); err != nil {
 			return answered, err
 		}
 		if !answered {
@@ -164,20 +177,25 @@ func (s *Subscription) follow(whole context.Context) (answered bool, err error) 
 			if !redisconn.Sleep(ctx, refusalPause) {
 				return answered, ctx.Err()
 			}
+			stopWaiting = time.AfterFunc(refusalPause, func() { cancel(errWithdrawn) }).Stop
 			continue
 		}
-		request.ErrorDetail = nil
-		if faults := s.take(whole, read(response.GetResources())); faults != "" {
-			refused = response.GetVersionInfo()
-			request.ErrorDetail = &status.Status{Code: int32(codes.InvalidArgument), Message: faults}
-		} else {
-			request.VersionInfo = response.GetVersionInfo()
+		faults, hasChanged := s.take(whole, read(response.GetResources()))
+		if faults == "" {
+			request.VersionInfo, request.ErrorDetail = response.GetVersionInfo(), nil
+			continue
+		}
+		refused = response.GetVersionInfo()
+		request.ErrorDetail = &status.Status{Code: int32(codes.InvalidArgument), Message: faults}
+		if hasChanged { // The last accepted version is no longer active, so a rollback must send it again.
+			request.VersionInfo = ""
 		}
 	}
 }
 
-// take installs what the control plane has now, and returns what is wrong with it.
-func (s *Subscription) take(ctx context.Context, parts []Domain) (faults string) {
+// take installs what the control plane has now, and returns what is wrong with it. HasChanged tells whether that has
+// changed any domain, or will remove one.
+func (s *Subscription) take(ctx context.Context, parts []Domain) (faults string, hasChanged bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := map[string]*received{}
@@ -207,11 +225,14 @@ func (s *Subscription) take(ctx context.Context, parts []Domain) (faults string)
 			}
 		})
 	}
-	return s.apply()
+	loaded := s.apply()
+	return loaded.LastError, vanished || slices.ContainsFunc(loaded.Domains, func(d policy.DomainStatus) bool {
+		return d.Outcome == policy.Installed || d.Outcome == policy.Removed
+	})
 }
 
 // apply installs all domains but those that vanished long ago.
-func (s *Subscription) apply() (faults string) {
+func (s *Subscription) apply() policy.Status {
 	var parts []Domain
 	for name, d := range s.domains {
 		if !d.vanished.IsZero() && time.Since(d.vanished) >= vanishedFor {
@@ -220,7 +241,7 @@ func (s *Subscription) apply() (faults string) {
 		}
 		parts = append(parts, d.parts...)
 	}
-	return s.install(Compile(parts, s.options)).LastError
+	return s.install(Compile(parts, s.options))
 }
 
 // configType is the type of the resources.

@@ -137,25 +137,29 @@ func (c *controlPlane) heard() []string {
 	return c.answers
 }
 
+// subscribe follows the control plane until the test ends. Lost counts the reports of a failed call.
+func subscribe(t *testing.T, there *controlPlane) (source *policy.Source, lost *atomic.Int64) {
+	source, err := policy.NewSourceAs(nil, "xds", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	lost = new(atomic.Int64)
+	s := NewSubscription(&ControlPlane{Address: "passthrough:///there", Node: "node"}, Options{}, source.Install, func(err error) {
+		if err != nil {
+			lost.Add(1)
+		}
+	})
+	s.dialing = []grpc.DialOption{grpc.WithContextDialer(there.dial)}
+	var running sync.WaitGroup
+	running.Go(func() { s.Run(t.Context()) })
+	t.Cleanup(running.Wait)
+	return source, lost
+}
+
 func TestSubscription_FollowsAControlPlane(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source, err := policy.NewSourceAs(nil, "xds", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
 		there := &controlPlane{t: t}
-		var lost atomic.Int64
-		s := NewSubscription(&ControlPlane{Address: "passthrough:///there", Node: "node"}, Options{}, source.Install, func(err error) {
-			if err != nil {
-				lost.Add(1)
-			}
-		})
-		s.dialing = []grpc.DialOption{grpc.WithContextDialer(there.dial)}
-		ctx, cancel := context.WithCancel(t.Context())
-		var running sync.WaitGroup
-		running.Go(func() { s.Run(ctx) })
-		defer running.Wait()
-		defer cancel()
+		source, lost := subscribe(t, there)
 
 		check := func(when string, limits string, heard ...string) {
 			t.Helper()
@@ -179,7 +183,7 @@ func TestSubscription_FollowsAControlPlane(t *testing.T) {
 
 		there.set("2", "a=none", "b=2")
 		check("with a mistake in one domain", "a=1 b=2",
-			`NACK, has 1: xDS resource a: unit is "unknown", want second, minute, hour, day, week, month or year`)
+			`NACK, has : xDS resource a: unit is "unknown", want second, minute, hour, day, week, month or year`)
 		time.Sleep(time.Minute)
 		if n := len(there.heard()); n < 5 || n > 15 {
 			t.Errorf("%d refusals in a minute, want one each %v", n, refusalPause)
@@ -211,6 +215,48 @@ func TestSubscription_FollowsAControlPlane(t *testing.T) {
 		check("without any domain", "", "ACK 4")
 		there.stop()
 	})
+}
+
+// The rollback has the old version, as with a hash or a commit.
+func TestSubscription_GetsTheRollbackOfARefusedUpdate(t *testing.T) {
+	for name, c := range map[string]struct {
+		update        []string
+		limits, heard string
+	}{
+		"nothing is installed": {[]string{"a=none", "b=1"}, "a=1 b=1", "NACK, has good:"},
+		"a limit is changed":   {[]string{"a=none", "b=2"}, "a=1 b=2", "NACK, has :"},
+		"a domain is added":    {[]string{"a=none", "b=1", "c=1"}, "a=1 b=1 c=1", "NACK, has :"},
+		"a domain is removed":  {[]string{"a=none"}, "a=1", "NACK, has :"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				there := &controlPlane{t: t}
+				there.start()
+				defer there.stop()
+				source, lost := subscribe(t, there)
+				there.set("good", "a=1", "b=1")
+				there.heard()
+				there.set("bad", c.update...)
+				time.Sleep(time.Minute)
+				for _, heard := range there.heard() {
+					if !strings.HasPrefix(heard, c.heard) {
+						t.Errorf("the control plane hears %q, want %q", heard, c.heard)
+					}
+				}
+				if got := limitsOf(source.Current()); got != c.limits || source.Status().LastError == "" {
+					t.Errorf("after the update, the limits are %q, want %q and an error", got, c.limits)
+				}
+				there.set("good", "a=1", "b=1")
+				time.Sleep(refusalPause + vanishedFor + time.Second)
+				if got, fault := limitsOf(source.Current()), source.Status().LastError; got != "a=1 b=1" || fault != "" {
+					t.Errorf("after the rollback, the limits are %q, and the error is %q", got, fault)
+				}
+				if n := lost.Load(); n > 0 {
+					t.Errorf("the control plane was reported as unavailable %d times", n)
+				}
+			})
+		})
+	}
 }
 
 // limitsOf writes the limit of each domain like controlPlane.set.

@@ -119,7 +119,7 @@ func (f *findings) addMode(s *Snapshot, limits telemetry.Enforcement) {
 	case s.Policies == nil:
 		f.add(summary.Problem{
 			Kind: "no_policies", Severity: summary.Failure, Title: limits.Text, Why: limits.Why,
-			Remedy: "Check the connection to the control plane, or add a rule file.",
+			Remedy: "Correct any rejected rules, check the connection to the control plane, or add a rule file.",
 		})
 	case s.IsShadow:
 		f.add(summary.Problem{
