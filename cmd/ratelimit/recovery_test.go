@@ -134,8 +134,8 @@ func TestServe_IsNotReadyWhileItsOnlyDomainIsRefused(t *testing.T) {
 		if got, err := ask(t.Context(), dial(t, replica.GRPC, nil), "pdftalk.ingest", tenant); err == nil {
 			t.Errorf("the answer is %v, want an error, so that Envoy's fail mode applies", got)
 		}
-		if _, page := replica.get(t, "/"); !strings.Contains(page, "xDS resource mesh") {
-			t.Errorf("the status page does not show the mistake:\n%s", page)
+		if _, page := replica.get(t, "/"); !strings.Contains(page, "xDS resource mesh") || strings.Contains(page, "are allowed") {
+			t.Errorf("the status page must show the mistake, and not say that requests are allowed:\n%s", page)
 		}
 	}
 	if code, _ := fetch(t, http.MethodGet, "http://"+port+"/healthcheck", ""); code != http.StatusInternalServerError {

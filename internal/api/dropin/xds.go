@@ -101,9 +101,10 @@ type Subscription struct {
 	report  func(error)
 	dialing []grpc.DialOption // for tests
 
-	mu      sync.Mutex
-	domains map[string]*received
-	pending sync.WaitGroup // for domains that have vanished
+	mu       sync.Mutex
+	domains  map[string]*received
+	isFaulty bool           // The last install had faults.
+	pending  sync.WaitGroup // for domains that have vanished
 }
 
 // received is what the control plane said about a domain.
@@ -177,8 +178,10 @@ func (s *Subscription) follow(whole context.Context) (answered bool, err error) 
 			if !redisconn.Sleep(ctx, refusalPause) {
 				return answered, ctx.Err()
 			}
-			stopWaiting = time.AfterFunc(refusalPause, func() { cancel(errWithdrawn) }).Stop
-			continue
+			if s.hasFaults() { // They can also have been those of a vanished domain, which is gone by now.
+				stopWaiting = time.AfterFunc(refusalPause, func() { cancel(errWithdrawn) }).Stop
+				continue
+			}
 		}
 		faults, hasChanged := s.take(whole, read(response.GetResources()))
 		if faults == "" {
@@ -241,7 +244,15 @@ func (s *Subscription) apply() policy.Status {
 		}
 		parts = append(parts, d.parts...)
 	}
-	return s.install(Compile(parts, s.options))
+	loaded := s.install(Compile(parts, s.options))
+	s.isFaulty = loaded.LastError != ""
+	return loaded
+}
+
+func (s *Subscription) hasFaults() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.isFaulty
 }
 
 // configType is the type of the resources.

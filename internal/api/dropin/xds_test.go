@@ -223,10 +223,11 @@ func TestSubscription_GetsTheRollbackOfARefusedUpdate(t *testing.T) {
 		update        []string
 		limits, heard string
 	}{
-		"nothing is installed": {[]string{"a=none", "b=1"}, "a=1 b=1", "NACK, has good:"},
-		"a limit is changed":   {[]string{"a=none", "b=2"}, "a=1 b=2", "NACK, has :"},
-		"a domain is added":    {[]string{"a=none", "b=1", "c=1"}, "a=1 b=1 c=1", "NACK, has :"},
-		"a domain is removed":  {[]string{"a=none"}, "a=1", "NACK, has :"},
+		"nothing is installed":       {[]string{"a=none", "b=1"}, "a=1 b=1", "NACK, has good:"},
+		"a limit is changed":         {[]string{"a=none", "b=2"}, "a=1 b=2", "NACK, has :"},
+		"a domain is added":          {[]string{"a=none", "b=1", "c=1"}, "a=1 b=1 c=1", "NACK, has :"},
+		"an invalid domain is added": {[]string{"a=1", "b=2", "c=none"}, "a=1 b=2", "NACK, has :"},
+		"a domain is removed":        {[]string{"a=none"}, "a=1", "NACK, has :"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -247,7 +248,10 @@ func TestSubscription_GetsTheRollbackOfARefusedUpdate(t *testing.T) {
 					t.Errorf("after the update, the limits are %q, want %q and an error", got, c.limits)
 				}
 				there.set("good", "a=1", "b=1")
-				time.Sleep(refusalPause + vanishedFor + time.Second)
+				time.Sleep(2*refusalPause + vanishedFor + time.Second)
+				if heard := there.heard(); heard[len(heard)-1] != "ACK good" {
+					t.Errorf("after the rollback, the control plane hears %q", heard)
+				}
 				if got, fault := limitsOf(source.Current()), source.Status().LastError; got != "a=1 b=1" || fault != "" {
 					t.Errorf("after the rollback, the limits are %q, and the error is %q", got, fault)
 				}

@@ -80,6 +80,11 @@ func (h *handler) showOverview(w http.ResponseWriter, r *http.Request) {
 	render(w, http.StatusOK, "overview.gohtml", o.Nonce, o)
 }
 
+// AwaitsPolicies tells whether a replica has no policies at all, and so fails every call.
+func (o overview) AwaitsPolicies() bool {
+	return slices.ContainsFunc(o.Problems, func(p summary.Problem) bool { return p.Kind == "no_policies" })
+}
+
 // judge sets the outlook and the tones of the tiles.
 func (o *overview) judge() {
 	risk, ofService, ofProxies := problems.LimitsHold, summary.Severity(""), summary.Severity("")

@@ -48,6 +48,9 @@ func (f *findings) addFiles(s *Snapshot) {
 // rejectedDomain says what it means that a domain has no valid version, and is empty if all have one. That harms
 // nothing until somebody uses the domain.
 func (s *Snapshot) rejectedDomain() (why string, isHarmful bool) {
+	if s.Policies == nil {
+		return "There is no valid version yet.", false // The problem no_policies tells the harm.
+	}
 	const allowed = "Domain %s has no policies: all its requests are allowed."
 	called, checked := s.unknownDomains()
 	for _, d := range s.Files.Domains {

@@ -74,7 +74,7 @@ func limitsOf(s *Snapshot) telemetry.Enforcement {
 	case s.Policies == nil:
 		return telemetry.Enforcement{
 			Enforced: telemetry.NotAtAll, Text: "no policies are loaded yet: every request gets an error",
-			Why: "The control plane has not sent any, or the directory of the rules is empty.",
+			Why: "The control plane has sent no valid ones, or the directory of the rules is empty.",
 		}
 	case s.IsShadow:
 		return telemetry.Enforcement{
