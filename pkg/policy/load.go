@@ -156,7 +156,7 @@ func compileDocuments(name string, documents []document) (d *Domain, faults, war
 	d = newDomain(name, shardBy, policies)
 	d.addTeams(teams, documents)
 	faults, warnings = d.linkOverrides(documents)
-	return d, faults, warnings
+	return d, faults, append(warnings, d.replacementCycles()...)
 }
 
 // clone copies the parts of p that compileDomain writes to.

@@ -37,7 +37,8 @@ func (d *Domain) Notes() (found Faults) {
 		}
 	}
 	return slices.Concat(found, d.notesOnUsage(), d.notesOnOverrideBodies(),
-		d.notesOnOtherVariables(), d.notesOnCapitals(), d.notesOnLaterLists(), d.notesOnCurlyQuotes())
+		d.notesOnOtherVariables(), d.notesOnCapitals(), d.notesOnLaterLists(), d.notesOnCurlyQuotes(),
+		d.notesOnEmptyValues())
 }
 
 // noteDriftingWindow notes a fixed window of days that is about as long as some months.

@@ -102,6 +102,31 @@ func (l *linker) respell(e *overrideEntry, to *target) *overrideEntry {
 	return &respelled
 }
 
+// notesOnEmptyValues notes each allowlist or denylist with "" that a request without the key does not always match.
+func (d *Domain) notesOnEmptyValues() (notes Faults) {
+	isUnshared := func(o *linkedOverride, key string) bool {
+		if o.policy != nil {
+			routed := d.Routed(o.policy.Pattern.probe())
+			return routed != nil && !routed.sharesMissing(key)
+		}
+		return slices.ContainsFunc(d.policies, func(p *Policy) bool {
+			return p.Spec != nil && p.Pattern.hasKey(key) && (o.form.always == Deny || !p.sharesMissing(key))
+		})
+	}
+	for i := range d.overrides.all {
+		o := &d.overrides.all[i]
+		j := slices.IndexFunc(o.when, func(t term) bool { return t.value == "" && isUnshared(o, o.form.keys[t.key].text) })
+		if o.form.always != "" && j >= 0 && len(notes) < maxNotes {
+			notes = append(notes, o.when[j].position().fault(o.form.file, emptyValueNote))
+		}
+	}
+	return notes
+}
+
+const emptyValueNote = "unlike in 0.14.0, an empty value matches a request without this key only on the routes of " +
+	"a policy with if_missing: share. To deny or exempt such requests elsewhere, give the key if_missing: deny or skip. " +
+	"Then remove the value, or write (missing)"
+
 // countsBeyond tells whether a key of p, which can be nil, counts by networks that are wider than a range.
 func (p *Policy) countsBeyond(key, addresses string) bool {
 	return p != nil && p.Spec != nil && slices.ContainsFunc(p.Spec.Keys, func(k match.Key) bool {

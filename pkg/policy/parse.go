@@ -126,6 +126,7 @@ func (p *parsedFile) read(from origin, f File, l yamlfile.Layout) {
 		last.faults = append(last.faults, checkEnd(from.file, r.lastRoot, f.Content)...)
 	}
 	for _, d := range r.documents {
+		p.warnings = append(p.warnings, d.warnings...)
 		if d.domain == "" && !d.anyDomain {
 			unclear = append(unclear, d.faults...)
 		}

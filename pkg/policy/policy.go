@@ -21,7 +21,7 @@
 //	notes.go      numbers that do not mean what they seem; variables.go finds a ${NAME} that was not replaced
 //	read.go       finds the files of some paths, and reads them as they were at one moment
 //	load.go       Load, Parse and Format: compiles the documents of all files into domains
-//	validate.go   errors that only show in a whole domain, such as duplicates
+//	validate.go   errors that only show in a whole domain, such as duplicates; replaces.go checks that field
 //	source.go     Source activates what was loaded. watch.go reloads changed files; copies.go keeps the last valid ones
 //	team.go       loads each team apart. team_file.go reads teams and confines their policies; team_join.go makes
 //	              one domain of them; team_bounds.go bounds what a team can cost the others; team_list.go lists them

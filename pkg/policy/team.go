@@ -289,7 +289,7 @@ func compileTeam(
 	}
 	l.addWarningsOf(documents)
 	part.overrides.all, part.version = l.linked, l.version()
-	return part, faults, l.warn()
+	return part, faults, append(l.warn(), part.replacementCycles()...)
 }
 
 // standIn returns the part that answers 503 to the requests of a team.

@@ -79,7 +79,11 @@ func TestSeeds(t *testing.T) {
 		t.Run(fmt.Sprint(first), func(t *testing.T) {
 			var cases []*draw.Case
 			for seed := first; seed < min(first+batchSize, end); seed++ {
-				cases = append(cases, draw.New(t, seed))
+				if seed%3 == 0 {
+					cases = append(cases, draw.NewUntidy(t, seed))
+				} else {
+					cases = append(cases, draw.New(t, seed))
+				}
 			}
 			trials := play(t, cases, total)
 			if i := slices.Index(trials, nil); i >= 0 {

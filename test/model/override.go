@@ -55,9 +55,20 @@ func (f file) lowersValues(o override, descriptor []entry, name string) bool {
 	return len(readers) > 0 && !slices.ContainsFunc(readers, keepsCase)
 }
 
+// matchesMissing tells whether "" in when can match a descriptor. For a key of per, that needs if_missing: share.
+func (f file) matchesMissing(descriptor []entry, name string) bool {
+	isUnshared := func(k key) bool { return k.name == name && k.ifMissing != "share" }
+	return !slices.ContainsFunc(f.policies, func(p policy) bool {
+		return p.route != nil && p.rank(descriptor) != nil && slices.ContainsFunc(p.route.keys, isUnshared)
+	})
+}
+
 func (m *model) matches(o override, descriptor []entry) bool {
 	for key, values := range o.when {
 		if !slices.ContainsFunc(descriptor, func(e entry) bool {
+			if e.value == "" && !m.file.matchesMissing(descriptor, key) {
+				return false
+			}
 			ipv4 := entry{value: cmp.Or(behindNAT64[e.value], e.value)}
 			isIn := func(value string) bool {
 				return e.isIn(value) || folded(value) == folded(e.value) && m.file.ignoresCase(o, descriptor, key) ||

@@ -12,7 +12,7 @@ import (
 func (o override) yaml() string {
 	var when, limits []string
 	for _, key := range slices.Sorted(maps.Keys(o.when)) {
-		values := strings.ReplaceAll(fmt.Sprintf("%q", o.when[key]), " ", ", ")
+		values := listOf(each(o.when[key], quoted))
 		if o.short && len(o.when[key]) == 1 {
 			values = strings.Trim(values, "[]")
 		}
@@ -117,7 +117,7 @@ func (g generator) override(f *file, now time.Time) override {
 		values = append(slices.Clone(addresses), "ab")
 	}
 	if p.route != nil {
-		values = append(values, "AB", "Ab")
+		values = append(values, "AB", "Ab", pick(g, "", "", " "))
 	}
 	for range 2 {
 		o.when[pick(g, keys...).key] = []string{pick(g, values...), pick(g, values...)}[:pick(g, 0, 1, 1, 1, 2, 2, 2, 2)]

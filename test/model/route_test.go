@@ -58,9 +58,16 @@ func (a alternative) yaml() string {
 		wildcards := each(c.wildcards, func(w string) string { return mapping("wildcard", quoted(w), "ignore_case", c.ignoresCase) })
 		byKind[c.kind] = append(byKind[c.kind], quoted(c.name), oneOrList(append(each(c.values, quoted), wildcards...)))
 	}
+	path, headers := a.path, mapping(byKind[fromHeader]...)
+	if a.hasSlash {
+		path += "/"
+	}
+	if a.hasEmptyMapping {
+		headers = cmp.Or(headers, "{ }")
+	}
 	return "{" + fields(
-		"hosts", listOf(each(a.hosts, quoted)), map[bool]string{false: "path", true: "path_prefix"}[a.isPrefix], quoted(a.path),
-		"methods", listOf(a.methods), "headers", mapping(byKind[fromHeader]...), "query", mapping(byKind[fromQuery]...),
+		"hosts", listOf(each(a.hosts, quoted)), map[bool]string{false: "path", true: "path_prefix"}[a.isPrefix], quoted(path),
+		"methods", listOf(a.methods), "headers", headers, "query", mapping(byKind[fromQuery]...),
 		"claims", mapping(byKind[fromClaim]...), "client_address", oneOrList(each(a.addresses, quoted)), "cost", a.cost,
 		"metadata", mapping(byKind[fromMetadata]...),
 	) + "}"
@@ -136,6 +143,8 @@ func (g generator) alternative(sources []source, needsParameter bool) (a alterna
 	if a.isPrefix = len(a.path) > 1 && oneIn(g, 3, true); a.isPrefix && !needsParameter {
 		a.path = pick(g, a.path, "/a")
 	}
+	a.hasSlash = len(a.path) > 1 && !strings.HasSuffix(a.path, "...}") && oneIn(g, 4, true)
+	a.hasEmptyMapping = oneIn(g, 12, true)
 	a.hosts = oneIn(g, 6, oneOrTwo(g, "a.test", "a.test", "*.test", "*.a.test"))
 	a.methods = oneIn(g, 6, oneOrTwo(g, "GET", "GET", "POST", "OPTIONS"))
 	a.addresses = oneIn(g, 6, oneOrTwo(g, addresses...))
@@ -178,6 +187,7 @@ func (g generator) route(p policy) *route {
 		a := g.alternative(tested, false)
 		if a.conditions == nil && a.hosts == nil && a.methods == nil { // It would often cover the usual request.
 			a.path = pick(g, "/a/cb", "/a/ab/c", "/b", "/a/c{id}", pick(g, "/a", "/a/ab"))
+			a.hasSlash = oneIn(g, 2, true)
 		}
 		r.except = append(r.except, a)
 	}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,8 +20,9 @@ var (
 )
 
 // Each table of cases becomes a test file for the policy file above it. Its steps have the line numbers of the rows.
+// testdata/sentences.md has the cases for which the manual has a sentence, but no table.
 func TestPages_CaseTablesHold(t *testing.T) {
-	for _, path := range append(glob(t, docs+"*.md"), glob(t, docs+"*/*.md")...) {
+	for _, path := range slices.Concat(glob(t, docs+"*.md"), glob(t, docs+"*/*.md"), glob(t, "testdata/sentences.md")) {
 		page := read(t, path)
 		tables := caseTable.FindAllStringSubmatchIndex(page, -1)
 		if len(tables) == 0 && (filepath.Base(path) == "policy.md" || filepath.Base(path) == "cost.md") {
@@ -51,6 +53,8 @@ type row struct {
 	Request  string            `json:"request"`
 	Headers  http.Header       `json:"headers,omitempty"`
 	Metadata map[string]string `json:"metadata,omitempty"`
+	Claims   json.RawMessage   `json:"claims,omitempty"`
+	Identity string            `json:"mtls_identity,omitempty"`
 	Address  string            `json:"client_address,omitempty"`
 	Response map[string]any    `json:"response,omitempty"`
 	Duration string            `json:"duration,omitempty"`
@@ -65,6 +69,8 @@ var phrases = map[string]func(r *row, m []string){
 	"(?:metadata )?`([^`= ]+:[^`= ]+)=([^`]*)`": func(r *row, m []string) { r.Metadata[m[1]] = m[2] },
 	"which uses `(\\d+)`":                       func(r *row, m []string) { r.Response["headers"] = map[string]string{"x-tokens": m[1]} },
 	"which the backend answers with `?(\\d+)`?": func(r *row, m []string) { r.Response["status"] = m[1] },
+	"claims `([^`]+)`":                          func(r *row, m []string) { r.Claims = json.RawMessage(m[1]) },
+	"identity `([^`]+)`":                        func(r *row, m []string) { r.Identity = m[1] },
 	"which ends":                                func(*row, []string) {},
 	"which keeps running":                       func(r *row, _ []string) { r.Duration = "10y" },
 	`(\d+) (ms|s|min|h|d) later`:                func(r *row, m []string) { r.wait = m[1] + m[2] },

@@ -60,12 +60,25 @@ type drawer struct {
 	read     []*attribute
 	examples []draft
 	keys     []key
+	isUntidy bool // See NewUntidy.
 }
 
 // New returns the case of a seed. Its policies are valid.
 func New(t testing.TB, seed uint64) *Case {
 	t.Helper()
-	d := &drawer{Rand: rand.New(rand.NewPCG(seed, 0))}
+	return newCase(t, seed, false)
+}
+
+// NewUntidy is like New, but often writes what people and templates do: a final slash, an empty or blank value, an
+// empty mapping, and several quotas whose clients repeat a key. Releases up to 0.14.0 decide some of that differently.
+func NewUntidy(t testing.TB, seed uint64) *Case {
+	t.Helper()
+	return newCase(t, seed, true)
+}
+
+func newCase(t testing.TB, seed uint64, isUntidy bool) *Case {
+	t.Helper()
+	d := &drawer{Rand: rand.New(rand.NewPCG(seed, 0)), isUntidy: isUntidy}
 	d.topics = []*attribute{pick(d, attributes...), pick(d, attributes...), pick(d, attributes...)}
 	d.paths = slices.Concat(pick(d, pathFamilies...), pick(d, pathFamilies...)[:1])
 	c := &Case{Proxy: Proxy{
@@ -159,6 +172,9 @@ func endpointID(p *yaml.Node) string {
 func pick[T any](d *drawer, choices ...T) T { return choices[d.IntN(len(choices))] }
 
 func (d *drawer) oneIn(n int) bool { return d.IntN(n) == 0 }
+
+// untidily is oneIn for NewUntidy, and false otherwise.
+func (d *drawer) untidily(n int) bool { return d.isUntidy && d.oneIn(n) }
 
 // rarely returns a text once in n times, and otherwise "".
 func (d *drawer) rarely(n int, text string) string {

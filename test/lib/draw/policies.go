@@ -2,6 +2,7 @@ package draw
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -58,14 +59,21 @@ func (d *drawer) policy(c *Case) string {
 	if !costsByMapping && d.oneIn(3) {
 		fields = append(fields, "cost: "+d.cost(id), d.rarely(6, "min_cost: 2"), d.rarely(6, "max_cost: 2"))
 	}
+	quotasOneIn := 12
+	if d.isUntidy {
+		quotasOneIn = 2
+	}
 	return mapping(append(fields,
 		d.rarely(8, fmt.Sprintf("block_for: %dh", hours[2])),
 		d.rarely(10, "charge: "+pick(d, "always", "where_denied")),
-		d.rarely(12, "quota: true"+d.rarely(3, ", quota_by: [host]")), d.rarely(20, "policy_version: 2"),
+		d.rarely(quotasOneIn, "quota: true"+d.rarely(3, ", quota_by: [host]")), d.rarely(20, "policy_version: 2"),
 		d.rarely(5, "response: "+pick(d,
 			"{status: 402}", "{status: 403, body: closed}", "{status: 401, add_headers: {link: /plans}}", "{jitter: 5s}")),
 	)...)
 }
+
+// finalSlash finds the place for one in the text of a path.
+var finalSlash = regexp.MustCompile(`/?("?)$`)
 
 // mappings returns the value of match or except.
 func (d *drawer) mappings(haveCosts bool) string {
@@ -75,6 +83,9 @@ func (d *drawer) mappings(haveCosts bool) string {
 		example := draft{}
 		if !d.oneIn(3) {
 			c := pick(d, d.paths...)
+			if d.untidily(2) {
+				c = condition{finalSlash.ReplaceAllString(c.text, "/$1"), strings.TrimSuffix(c.example, "/") + pick(d, "/", "/", "")}
+			}
 			fields, example[path] = append(fields, c.text), c.example
 		}
 		for len(fields) == 0 || d.oneIn(4) {
@@ -87,6 +98,9 @@ func (d *drawer) mappings(haveCosts bool) string {
 				c.text = fmt.Sprintf("{%q: %s}", a.name, c.text)
 			}
 			fields, example[a], d.read = append(fields, a.field+": "+c.text), c.example, append(d.read, a)
+		}
+		if d.untidily(8) {
+			fields = append(fields[:d.IntN(len(fields)+1)], pick(d, "headers: {}", "query: {}"))
 		}
 		if haveCosts {
 			fields = append(fields, pick(d, "", "cost: 1", "cost: 2", "cost: 3"))
@@ -222,6 +236,8 @@ func (d *drawer) when(k key) string {
 	value := fmt.Sprintf("%q", strings.Trim(pick(d, k.values...), `"`))
 	if k.attribute == address {
 		value = pick(d, address.conditions...).text
+	} else if d.untidily(2) {
+		value = list([]string{value, pick(d, `""`, `""`, `" "`)})
 	}
 	return "when: {" + k.as + ": " + value + "}"
 }

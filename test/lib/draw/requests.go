@@ -136,8 +136,14 @@ func (d *drawer) request(values draft, hasJWT bool) Request {
 				r.Headers = append(r.Headers, a.name+": "+line)
 			}
 		case a.source == "query":
+			if d.untidily(4) {
+				r.Query = append(r.Query, fmt.Sprint(a.name, "=", d.Uint32()))
+			}
 			r.Query = append(r.Query, a.name+"="+value)
 		case a.source == "cookie":
+			if d.untidily(4) {
+				value += fmt.Sprint("; ", a.name, "=", d.Uint32())
+			}
 			r.Headers = append(r.Headers, "cookie: "+d.rarely(2, "theme=dark; ")+a.name+"="+value)
 		case a.name == TierMetadata:
 			r.Headers = append(r.Headers, "x-tier: "+strings.Trim(value, `"`))
