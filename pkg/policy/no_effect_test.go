@@ -22,6 +22,7 @@ func TestLoad_WarnsOfPoliciesThatSilentlyDoNotApply(t *testing.T) {
 		"two of a team do":       {team: policies("search.a, match: {}, replaces: [search.b]", "search.b, match: {}, replaces: [search.a]"), want: "also replaces"},
 		"they share no request":  {platform: policies("a, match: {path: /a}, replaces: [b]", "b, match: {path: /b}, replaces: [a]")},
 		"one is in shadow mode":  {platform: policies("a, match: {}, replaces: [b]", "b, match: {}, replaces: [a], shadow: true")},
+		"two exemptions do":      {platform: "policies: [{endpoint_id: a, match: {}, always: admit, replaces: [b]}, {endpoint_id: b, match: {}, always: admit, replaces: [a]}]"},
 		"two replace a third":    {platform: policies("a, match: {}, replaces: [b, c]", "b, match: {}, replaces: [c]", "c, match: {}")},
 
 		"empty headers in except":    {platform: policies("a, except: {headers: {}}"), want: "except has no condition"},
@@ -34,7 +35,7 @@ func TestLoad_WarnsOfPoliciesThatSilentlyDoNotApply(t *testing.T) {
 		"before_auth and team claim": {team: policies("search.a, match: {}, before_auth: true"), teamMatch: "{claims: {org: a}}", want: "remove before_auth"},
 		"a team's claim alone":       {team: policies("search.a, match: {}"), teamMatch: "{claims: {org: a}}"},
 
-		"a denylist with a path key": {platform: policies(twoKeys, "b, per: {t: {header: x-t}}") + "\noverrides: [{when: {t: a, repo: b}, always: deny}]", want: "give one policy all of them"},
+		"a denylist with a path key": {platform: policies(twoKeys, "b, per: {t: {header: x-t}}") + "\noverrides: [{when: {t: a, repo: b}, always: deny}]", want: "sees a path_param only"},
 		"with a query key":           {platform: policies(twoKeys, "b, per: {t: {header: x-t}}") + "\noverrides: [{when: {t: a, term: b}, always: deny}]"},
 		"with keys of one policy":    {platform: policies(twoKeys) + "\noverrides: [{when: {term: a, repo: b}, always: deny}]"},
 	} {

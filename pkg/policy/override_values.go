@@ -123,9 +123,9 @@ func (d *Domain) notesOnEmptyValues() (notes Faults) {
 	return notes
 }
 
-const emptyValueNote = "unlike in 0.14.0, an empty value matches a request without this key only on the routes of " +
-	"a policy with if_missing: share. To deny or exempt such requests elsewhere, give the key if_missing: deny or skip. " +
-	"Then remove the value, or write (missing)"
+const emptyValueNote = "unlike in 0.14.0, an empty value matches a request without this key only in a policy with " +
+	"if_missing: share. Other policies with the key deny such a request, unless they have if_missing: skip, and other " +
+	"routes ignore this list. Remove the value, or write (missing) if you mean the policies with share"
 
 // countsBeyond tells whether a key of p, which can be nil, counts by networks that are wider than a range.
 func (p *Policy) countsBeyond(key, addresses string) bool {

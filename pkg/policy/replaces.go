@@ -49,7 +49,7 @@ func (d *Domain) replacementCycles() (warnings Faults) {
 		for i, id := range p.Replaces {
 			replaced := d.Policy(id)
 			switch {
-			case replaced == nil || isDone[replaced] || !p.canReplace(replaced):
+			case replaced == nil || isDone[replaced] || !p.canLift(replaced):
 			case !isOnPath[replaced]:
 				visit(replaced)
 			case len(warnings) < maxWarningsOfAKind:
@@ -68,8 +68,9 @@ func (d *Domain) replacementCycles() (warnings Faults) {
 	return warnings
 }
 
-// canReplace tells whether some request may have p apply in place of the other policy.
-func (p *Policy) canReplace(other *Policy) bool {
+// canLift tells whether p may remove the limits of a policy that it replaces. An exemption has none.
+func (p *Policy) canLift(other *Policy) bool {
+	isExemption := other.Kind() == Admitting && other.Running == nil
 	mayOverlap := p.Spec == nil || other.Spec == nil || p.Spec.MayOverlap(other.Spec)
-	return mayOverlap && (!p.Shadow || other.Shadow)
+	return !isExemption && mayOverlap && (!p.Shadow || other.Shadow)
 }
