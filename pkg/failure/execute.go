@@ -64,7 +64,7 @@ func (g *Guard) execute(ctx context.Context, p *Plan) Decision {
 	}
 	for _, op := range ops {
 		if op.releasesInFallback() && !op.Unsure {
-			g.tellFallback(op.Charge) // The fallback limiter may have allowed the request that has ended.
+			g.releaseInFallback(op)
 		}
 	}
 
@@ -85,6 +85,18 @@ func (g *Guard) execute(ctx context.Context, p *Plan) Decision {
 	}
 	g.discountRefunds(p)
 	return combine(ops)
+}
+
+// releaseInFallback frees a slot of the fallback limiter, which may have allowed the request that has ended. If that
+// holds none in this bucket, it marks op as Unsure.
+func (g *Guard) releaseInFallback(op *Operation) {
+	if hasOwnFallback(op.Endpoint) {
+		allSlots := op.Bucket().Read().WithNeed(op.Limits[0].Capacity)
+		_, _, op.Unsure = g.emergency.Take([]limit.Charge{allSlots})
+	}
+	if !op.Unsure {
+		g.tellFallback(op.Charge)
+	}
 }
 
 func (op *Operation) needsStore() bool { return op.Fixed == CauseNone }

@@ -53,13 +53,19 @@ func (a *account) checkObligations() {
 	}
 }
 
-// checkRepeat checks that a replica without Redis asks Envoy to repeat an end that only releases slots.
+// checkRepeat checks that a replica without Redis asks Envoy to repeat an end that only releases slots. The end of
+// a request that a fallback limiter has allowed may stop at the first replica that has a slot to free.
 func (l *ledger) checkRepeat(r record, enforced []*account) {
 	isOverloaded := slices.Contains([]string{"overload", "queue_full", "dropped", "stalled"}, r.EndCause)
 	lacksRedis := r.hasEnd() && r.EndDegraded && !isOverloaded && !l.dies(r.EndReplica, span{r.Ended, r.Settled})
 	hasSlot := slices.ContainsFunc(enforced, func(a *account) bool { return a.Running > 0 && l.hasPolicy(a.whole, r.EndReplica, r.Settled) })
 	mayChargeEnd := len(l.covering(r, func(p policy) bool { return p.Cost != plain || p.Refunds })) > 0
-	if lacksRedis && hasSlot && !mayChargeEnd && !l.HandWritten && !r.NeedsRepeat && r.EndCause != world.CauseDead {
+	mayFreeSlotHere := r.Degraded && slices.ContainsFunc(enforced, func(a *account) bool {
+		return slices.ContainsFunc(a.records, func(o record) bool {
+			return o.Replica == r.EndReplica && o.At <= r.Settled && (o.Degraded || o.isAbandoned())
+		})
+	})
+	if lacksRedis && hasSlot && !mayFreeSlotHere && !mayChargeEnd && !l.HandWritten && !r.NeedsRepeat && r.EndCause != world.CauseDead {
 		l.report("no-repeat", r.User, "the end at %v has not reached Redis, and Envoy was not asked to repeat it", r.Ended)
 	}
 }

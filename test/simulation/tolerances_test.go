@@ -85,7 +85,7 @@ var (
 	skippedShadow = tolerate("skipped-shadow",
 		"After that, such requests are decided without the shadow bucket, which does not count them.")
 	anyEndFreesSlot = tolerate("any-end-frees-slot",
-		"Each end frees a slot in the replica that gets it, even if Redis or another replica has allowed its request.")
+		"An end that finds no slot of its own in a replica frees the newest one, unless its receipt says that Redis has allowed the request.")
 	sameTurn = tolerate("same-turn",
 		"If a turn is given back, two later requests can get the same turn.")
 	briefWait = tolerate("brief-wait",

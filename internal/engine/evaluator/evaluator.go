@@ -177,7 +177,7 @@ func (ev *Evaluator) decide(ctx context.Context, set *policy.Set, domain string,
 	e.Decision = failure.Decision{Reason: failure.Allowed, Cause: failure.CauseUnmatched, Allowed: true}
 	if len(e.plan.Operations) > 0 {
 		e.Decision = ev.Executor.Execute(ctx, &e.plan.Plan)
-		e.NeedsRepeat = mayRepeat && lacksRedis(e.Decision.Cause)
+		e.NeedsRepeat = mayRepeat && lacksRedis(e.Decision.Cause) && !e.hasFreedItsSlot()
 		if e.NeedsRepeat {
 			ev.Repeats.add(end)
 		}

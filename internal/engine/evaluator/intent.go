@@ -1,6 +1,7 @@
 package evaluator
 
 import (
+	"github.com/honestlimit/ratelimit/internal/engine/receipt"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -28,8 +29,8 @@ type Intent struct {
 	askedBy Mode
 	// mayBeRefund marks a release whose number is a slot ID only if version 0.1.1 has given it out.
 	mayBeRefund bool
-	// isOnlyInStore marks the release of a slot that the fallback limiter has certainly not given out.
-	isOnlyInStore bool
+	// holder has given out the slot of a release. It is 0 if no receipt tells that.
+	holder receipt.Holder
 }
 
 type intentKind uint8

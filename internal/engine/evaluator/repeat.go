@@ -6,12 +6,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/engine/receipt"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 // A release that waits in a replica without Redis keeps its client out of the other replicas too. Redis can get a
 // release any number of times, so the proxy is asked to send such an end again. A usage report or a refund would count
 // twice, so an end that has one is not repeated.
+//
+// The slot of a fallback limiter is in no Redis. Its end is repeated only until it has freed a slot in some replica,
+// because it would otherwise free one in each.
 
 const (
 	// repeatsFor is longer than Envoy repeats a call.
@@ -36,6 +40,13 @@ func (e *Evaluation) onlyReleases() (releaseID, bool) {
 		return releaseID{}, false
 	}
 	return releaseID{all[0].Slots.Key, all[0].release.slot}, true
+}
+
+// hasFreedItsSlot tells whether an end has freed a slot of the fallback limiter, and has none to free in Redis.
+func (e *Evaluation) hasFreedItsSlot() bool {
+	mayBeInRedis := func(tx *transaction) bool { return tx.release.holder != receipt.FallbackLimiter }
+	isFreed := func(tx *transaction) bool { return tx.slots != nil && !tx.slots.Unsure }
+	return !slices.ContainsFunc(e.transactions.all, mayBeInRedis) && slices.ContainsFunc(e.transactions.all, isFreed)
 }
 
 // lacksRedis tells whether another replica may do better. It would not under overload.

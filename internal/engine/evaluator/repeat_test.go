@@ -2,10 +2,12 @@ package evaluator
 
 import (
 	"context"
+	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/engine/receipt"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -75,20 +77,78 @@ func TestRepeat_IsCountedOnceInAReplica(t *testing.T) {
 	}
 }
 
-func TestRepeat_FreesOneSlotOfTheFallbackLimiter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const fields = "match: {}, running: {limit: 2, for_at_most: 1h}"
-		r, fromRedis := newReplica(t, answering(t, "down"), fields), newReplica(t, nil, fields).start(1)[0]
-		r.ev.Repeats = new(Repeats)
-		r.start(2)
-		for range 3 {
-			if !mustEvaluate(t, r.ev, r.set, call("ratelimit.receipt="+fromRedis+" status=200")).NeedsRepeat {
-				t.Error("the end is not passed on")
+// A receipt of 0.14.0 does not say who has allowed its request, so its end is repeated and frees one slot.
+func TestRepeat_FreesNoSlotOfTheFallbackLimiterForARequestThatRedisHasAllowed(t *testing.T) {
+	for holder, freed := range map[receipt.Holder]int{receipt.Store: 0, 0: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			const fields = "match: {}, running: {limit: 2, for_at_most: 1h}"
+			r := newReplica(t, answering(t, "down"), fields)
+			fromRedis, err := receipt.Parse(newReplica(t, nil, fields).start(1)[0])
+			if err != nil || fromRedis.Lines[0].SlotHolder != receipt.Store {
+				t.Fatalf("the receipt is %+v, %v", fromRedis, err)
 			}
-			time.Sleep(time.Second)
+			fromRedis.Lines[0].SlotHolder = holder
+			r.ev.Repeats = new(Repeats)
+			r.start(2)
+			for range 3 {
+				if !r.needsRepeat(fromRedis.String()) {
+					t.Error("the end is not passed on")
+				}
+				time.Sleep(time.Second)
+			}
+			r.start(freed)
+			r.denies(0)
+		})
+	}
+}
+
+func (r replica) needsRepeat(receipt string) bool {
+	return mustEvaluate(r.t, r.ev, r.set, call("ratelimit.receipt="+receipt+" status=200")).NeedsRepeat
+}
+
+// fleet has three replicas without Redis. Its proxy sends an end to any of them, and repeats it at the next ones.
+type fleet []replica
+
+func newFleet(t *testing.T, fields string) (f fleet) {
+	for range 3 {
+		r := newReplica(t, answering(t, "down"), fields)
+		r.ev.Repeats = new(Repeats)
+		f = append(f, r)
+	}
+	return f
+}
+
+func (f fleet) end(receipt string, first int) {
+	for i := 0; i < len(f) && f[(first+i)%len(f)].needsRepeat(receipt); {
+		i++
+	}
+}
+
+func TestRepeat_FindsTheSlotOfASequentialClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, random := newFleet(t, "match: {}, running: {limit: 1, for_at_most: 1h}"), rand.New(rand.NewPCG(1, 2))
+		for range 100 {
+			f.end(f[random.IntN(3)].start(1)[0], random.IntN(3))
 		}
-		r.start(1)
-		r.denies(0)
+	})
+}
+
+func TestRepeat_FreesOneSlotInAllReplicasTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, random := newFleet(t, "match: {}, running: {limit: 2, for_at_most: 1h}"), rand.New(rand.NewPCG(1, 2))
+		var running []string
+		for range 100 {
+			for _, r := range f {
+				for e := r.ask(); e.Decision.Allowed; e = r.ask() {
+					running = append(running, e.Receipt)
+				}
+			}
+			if len(running) != 6 {
+				t.Fatalf("%d requests run, want 2 for each replica", len(running))
+			}
+			f.end(running[0], random.IntN(3))
+			running = running[1:]
+		}
 	})
 }
 

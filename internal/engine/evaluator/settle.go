@@ -45,7 +45,10 @@ func (e *Evaluation) receiptLine(tx *transaction) (line receipt.Line) {
 		return line
 	}
 	if tx.takesSlot() {
-		line.Slots = receiptBucket(tx.Slots, tx.Slots.Limits)
+		line.Slots, line.SlotHolder = receiptBucket(tx.Slots, tx.Slots.Limits), receipt.Store
+		if e.Decision.Degraded() || tx.isUnsent {
+			line.SlotHolder = receipt.FallbackLimiter
+		}
 	}
 	p := tx.Policy
 	if tx.cost != nil && tx.hasTokens() {
@@ -150,7 +153,7 @@ func (e *Evaluation) addReceipt(domain *policy.Domain, r *receipt.Receipt, end E
 		line := &r.Lines[i]
 		rule := ruleOf(line, domain)
 		if rule.hasSlots() {
-			e.transactions.add(&rule, Intent{kind: release, slot: r.Slot}, nil)
+			e.transactions.add(&rule, Intent{kind: release, slot: r.Slot, holder: line.SlotHolder}, nil)
 		}
 		intent, used := e.settlement(line, rule.Policy, end)
 		if used > 0 && rule.hasTokens() {

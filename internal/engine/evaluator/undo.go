@@ -29,15 +29,11 @@ func (ev *Evaluator) Undo(set *policy.Set, domain string, e *Evaluation) func() 
 		return nil
 	}
 	r := receipt.Receipt{Domain: strings.Clone(domain), Slot: e.plan.slot, Lines: lines}
-	wasDecidedByStore := !e.Decision.Degraded()
 	return func() {
 		unobserved := *ev // No proxy has called, and no usage is reported.
 		unobserved.Observe = nil
 		end := new(Evaluation)
 		end.addReceipt(set.Domain(r.Domain), &r, unused{})
-		for _, tx := range end.transactions.all {
-			tx.release.isOnlyInStore = wasDecidedByStore
-		}
 		_ = unobserved.decide(context.Background(), set, r.Domain, end) // Only a request can be invalid.
 	}
 }

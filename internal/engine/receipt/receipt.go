@@ -41,7 +41,18 @@ type Line struct {
 	// Replica has reserved Charged for the request, and is 0 if none has. ReservedAt is like ChargedAt, for that.
 	Replica    uint32
 	ReservedAt int64
+	// SlotHolder has given the request its slot. It is 0 if there is no slot, and in the receipts of 0.14.0 and older.
+	SlotHolder Holder
 }
+
+// Holder is where a slot is counted.
+type Holder uint8
+
+// The holders. Their numbers are part of the format.
+const (
+	Store Holder = 1 + iota
+	FallbackLimiter
+)
 
 // NeedsEnd tells whether there is anything to do.
 func (l *Line) NeedsEnd() bool { return l.Tokens.Key != "" || l.Slots.Key != "" }
@@ -118,8 +129,13 @@ func (w *writer) line(l *Line) {
 		w.text(t.Key())
 		w.number(t.Times)
 	}
-	if u := &l.Usage; u.IsFree || u.Included != nil || u.Final.IsSet() {
+	u := &l.Usage
+	hasPrices := u.IsFree || u.Included != nil || u.Final.IsSet()
+	if hasPrices || (l.SlotHolder != 0 && u.Terms() != nil) { // A reader expects them before any later field.
 		w.prices(u)
+	}
+	if l.SlotHolder != 0 {
+		w.number(int64(l.SlotHolder))
 	}
 }
 
@@ -285,6 +301,9 @@ func (r *reader) line() (l Line) {
 	}
 	if terms := l.Usage.Terms(); r.rest != "" && terms != nil {
 		r.prices(&l.Usage, terms)
+	}
+	if r.rest != "" {
+		l.SlotHolder = Holder(r.small())
 	}
 	return l
 }

@@ -31,10 +31,16 @@ func sample() receipt.Receipt {
 }
 
 func TestParse_ReadsWhatStringWrites(t *testing.T) {
-	want := sample()
-	got, err := receipt.Parse(want.String())
-	if diff := cmp.Diff(want, got); diff != "" || err != nil {
-		t.Errorf("%v (-want +got):\n%s", err, diff)
+	amount := match.Usage{Attribute: match.Attribute{Source: match.ResponseHeader, Field: "x"}, Times: 7}
+	for _, usage := range []match.Usage{sample().Lines[0].Usage, amount, {}} {
+		for _, holder := range []receipt.Holder{0, receipt.Store, receipt.FallbackLimiter} {
+			want := sample()
+			want.Lines[0].Usage, want.Lines[0].SlotHolder = usage, holder
+			got, err := receipt.Parse(want.String())
+			if diff := cmp.Diff(want, got); diff != "" || err != nil {
+				t.Errorf("%v (-want +got):\n%s", err, diff)
+			}
+		}
 	}
 }
 
