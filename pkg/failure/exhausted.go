@@ -139,6 +139,9 @@ func (s *exhaustedShard) note(hash uint64, c *limit.Charge, r *limit.Result, beg
 	}
 	if wait > 0 {
 		b.add(shortage{need, now.Add(min(wait, exhaustedFor))})
+		if longer := wait + refillOfRest(c, r); longer > wait {
+			b.add(shortage{c.Need(), now.Add(min(longer, exhaustedFor))})
+		}
 	}
 	if len(b.shortages) == 0 {
 		return
@@ -168,6 +171,17 @@ func shownShortage(c *limit.Charge, r *limit.Result) (need int64, wait time.Dura
 	default:
 		return c.Need(), r.RetryAfter
 	}
+}
+
+// refillOfRest is for a result that shows no room. If c has taken the last tokens of a token bucket, it returns how long
+// after the next token the same cost fits again, but at most exhaustedFor. Otherwise it returns 0.
+func refillOfRest(c *limit.Charge, r *limit.Result) time.Duration {
+	l := c.Limits[r.Limit]
+	if !r.Allowed || l.Algorithm != limit.TokenBucket || l.CountsRequests || c.Need() <= 1 {
+		return 0
+	}
+	seconds := min(float64(c.Need()-1)/l.PerSecond(), exhaustedFor.Seconds())
+	return time.Duration(seconds * float64(time.Second)).Truncate(time.Millisecond)
 }
 
 // emptySince returns when the bucket was first seen as empty as it is, and false if it is not taken to be empty.
