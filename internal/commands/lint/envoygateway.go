@@ -19,7 +19,7 @@ import (
 const gatewayCluster = "ratelimit_cluster"
 
 // addPatchPolicy reads what ratelimit generate has put into an EnvoyPatchPolicy: the cluster, and filters that go to
-// the front or before the router.
+// the front or to the end.
 func (c *config) addPatchPolicy(resource map[string]any) error {
 	var policy struct {
 		Spec struct {

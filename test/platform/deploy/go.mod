@@ -8,9 +8,11 @@ replace github.com/honestlimit/ratelimit => ../../..
 
 require (
 	github.com/envoyproxy/go-control-plane/envoy v1.40.1-0.20261014170222-9c4befd3c419
+	github.com/evanphx/json-patch/v5 v5.9.11
 	github.com/google/go-cmp v0.7.0
 	github.com/grafana/grafana-foundation-sdk/go v0.0.22
 	github.com/honestlimit/ratelimit v0.0.0
+	github.com/ohler55/ojg v1.28.5
 	github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring v0.95.2
 	go.yaml.in/yaml/v3 v3.0.6
 	google.golang.org/grpc v1.86.0
