@@ -587,3 +587,13 @@ policies:
 		t.Errorf("Pattern = %q, want %q", got, want)
 	}
 }
+
+func TestParse_NamesANonBreakingSpace(t *testing.T) {
+	const file = "domain: shop\npolicies:\n  - endpoint_id: a\n    match: {}\n    token_bucket: {rate: 1/s, burst: 5}\n    fail_mode: fail_open\n"
+	for _, place := range []string{"    match", "- endpoint_id", "policies:\n  ", ", burst", "burst: 5", "match: "} {
+		_, err := policy.Parse("p.yaml", []byte(strings.Replace(file, place, strings.ReplaceAll(place, " ", "\u00a0"), 1)))
+		if err == nil || !strings.Contains(err.Error(), "non-breaking space") {
+			t.Errorf("in %q: got %v", place, err)
+		}
+	}
+}

@@ -142,6 +142,8 @@ func Explain(content []byte, err error) error {
 		faults = checkCharacters("", content)
 	case strings.HasSuffix(text, otherVersion):
 		faults = []Fault{syntaxFault("", content, text)}
+	default:
+		faults = checkSpaces("", content, text)
 	}
 	if faults == nil {
 		return err
@@ -152,6 +154,9 @@ func Explain(content []byte, err error) error {
 // syntaxFault puts an error of the YAML parser where its cause is. For some errors the parser tells where the enclosing
 // collection begins, for some it counts lines from 0, and for some it tells nothing.
 func syntaxFault(name string, content []byte, err string) Fault {
+	if faults := checkSpaces(name, content, err); faults != nil {
+		return faults[0]
+	}
 	parts := syntaxErrorForm.FindStringSubmatch(err)
 	if parts == nil {
 		return Fault{File: name, Text: "not YAML: " + err}
@@ -183,6 +188,27 @@ func syntaxFault(name string, content []byte, err string) Fault {
 		return Fault{File: name, Line: line, Column: tab + 1, Text: "a tab indents this line, want spaces"}
 	}
 	return Fault{File: name, Line: line, Column: len(indent) + 1, Text: "not YAML: " + text}
+}
+
+const nonBreakingSpace = "\u00a0"
+
+// spaceOfSyntax finds a non-breaking space where YAML needs a plain one: in an indentation, or after a dash or a colon.
+var spaceOfSyntax = regexp.MustCompile(`(?m)^(?:[ -]*|[^#\n]*?:)` + nonBreakingSpace)
+
+// checkSpaces reports a non-breaking space if it has caused an error of the parser. Text from a web page or a chat has
+// those, and an editor does not show them.
+func checkSpaces(name string, content []byte, err string) []Fault {
+	found := spaceOfSyntax.FindIndex(content)
+	if found == nil || checkSize(name, content) != nil {
+		return nil
+	}
+	plain := bytes.ReplaceAll(content, []byte(nonBreakingSpace), []byte(" "))
+	if still := decodeStream(bytes.NewReader(plain), func(*yaml.Node) {}); still != nil && still.Error() == err {
+		return nil
+	}
+	line, column := lineAndColumn(content, found[1]-len(nonBreakingSpace))
+	return []Fault{{File: name, Line: line, Column: column,
+		Text: "not YAML: this is a non-breaking space (U+00A0): replace each with a plain space"}}
 }
 
 // firstBrokenLine returns the first line with which the parser complains so. A block that ends too early is no error,

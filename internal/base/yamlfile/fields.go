@@ -30,6 +30,9 @@ func (r *Reader) Fault(at *yaml.Node, format string, args ...any) {
 	}
 	// An anchored value is read once for each alias.
 	f := Fault{File: r.File, Text: fmt.Sprintf(format, args...)}
+	if strings.Contains(f.Text, `\u00a0`) {
+		f.Text += ` (\u00a0 is a non-breaking space: replace it with a plain one)`
+	}
 	if at != nil {
 		f.Line, f.Column = at.Line, at.Column
 	}
