@@ -173,8 +173,8 @@ func shownShortage(c *limit.Charge, r *limit.Result) (need int64, wait time.Dura
 	}
 }
 
-// refillOfRest is for a result that shows no room. If c has taken the last tokens of a token bucket, it returns how long
-// after the next token the same cost fits again, but at most exhaustedFor. Otherwise it returns 0.
+// refillOfRest is for a result that shows no room. If c has taken the last tokens of a token bucket, it returns how
+// long after the next token the same cost fits again, but at most exhaustedFor. Otherwise it returns 0.
 func refillOfRest(c *limit.Charge, r *limit.Result) time.Duration {
 	l := c.Limits[r.Limit]
 	if !r.Allowed || l.Algorithm != limit.TokenBucket || l.CountsRequests || c.Need() <= 1 {

@@ -207,8 +207,10 @@ func checkSpaces(name string, content []byte, err string) []Fault {
 		return nil
 	}
 	line, column := lineAndColumn(content, found[1]-len(nonBreakingSpace))
-	return []Fault{{File: name, Line: line, Column: column,
-		Text: "not YAML: this is a non-breaking space (U+00A0): replace each with a plain space"}}
+	return []Fault{{
+		File: name, Line: line, Column: column,
+		Text: "not YAML: this is a non-breaking space (U+00A0): replace each with a plain space",
+	}}
 }
 
 // firstBrokenLine returns the first line with which the parser complains so. A block that ends too early is no error,

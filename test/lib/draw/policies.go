@@ -84,7 +84,8 @@ func (d *drawer) mappings(haveCosts bool) string {
 		if !d.oneIn(3) {
 			c := pick(d, d.paths...)
 			if d.untidily(2) {
-				c = condition{finalSlash.ReplaceAllString(c.text, "/$1"), strings.TrimSuffix(c.example, "/") + pick(d, "/", "/", "")}
+				c.text = finalSlash.ReplaceAllString(c.text, "/$1")
+				c.example = strings.TrimSuffix(c.example, "/") + pick(d, "/", "/", "")
 			}
 			fields, example[path] = append(fields, c.text), c.example
 		}
