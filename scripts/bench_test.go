@@ -35,6 +35,7 @@ func BenchmarkDecide(b *testing.B) {
 		{bucket, 10_000, 64},
 		{window, 1, 8},
 		{window, 10_000, 8},
+		{limit.NewFixedWindow(1_000_000, time.Hour), 10_000, 32},
 	} {
 		b.Run(fmt.Sprintf("%v/keys=%d/batch=%d", c.limit.Algorithm, c.keys, c.batch), func(b *testing.B) {
 			before, n := server.CPU(), 0

@@ -65,7 +65,7 @@ var (
 	refundAfterRefill = tolerate("refund-after-refill",
 		"In any span of time, a token bucket can exceed its burst and rate by the estimates that were running at the start of that span.")
 	runningWithPeers = tolerate("running-with-peers",
-		"Among several replicas, each one lets 20 requests run, or more if more estimates fit.")
+		"For the next ten minutes, it then lets at least 20 such requests run, however few estimates fit.")
 	lostRefund = tolerate("lost-refund",
 		"A refund is not repeated if the connection breaks before Redis's reply. So it can be lost, but it is never counted twice.")
 	refundAfterReset = tolerate("refund-after-reset",

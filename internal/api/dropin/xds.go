@@ -157,7 +157,7 @@ func (s *Subscription) follow(whole context.Context) (answered bool, err error) 
 	if err != nil {
 		return false, err
 	}
-	// Without a version the answer is everything. That of an earlier call could by chance be that of something else now.
+	// The first request has no version, because a restarted control plane may use the old one for other rules.
 	request := &discoveryv3.DiscoveryRequest{Node: s.from.node(), TypeUrl: configType}
 	refused := ""
 	stopWaiting := func() bool { return false } // for the next repetition of a refused configuration

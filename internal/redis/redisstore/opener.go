@@ -77,7 +77,7 @@ func (o *opener) beginPatient(ctx context.Context, from *master, target rediscon
 		switch {
 		case err == nil:
 			p.conn = conn
-			s.backoff.connected(target.Address) // has the owner of o come for the connection
+			s.backoff.connected(target.Address) // This wakes the worker, which then takes the connection.
 		case attempt.Err() == nil:
 			p.err = err
 		}
