@@ -105,11 +105,12 @@
   right: 'wasInFallback := op.isUnsent() || op.releasesInFallback()'
   wrong: 'wasInFallback := op.isUnsent()'
 
-# Redis is down, and Envoy repeats an end. It must free one slot in a replica, and frees one for each attempt.
+# Redis has allowed a request, and is down at its end, which Envoy repeats. That must free no slot of a fallback
+# limiter, and frees one in each replica that it reaches.
 - name: repeated-end-frees-another-slot
-  file: internal/engine/evaluator/repeat.go
-  right: 'r.current[id] || r.older[id]'
-  wrong: 'r.current[id] && r.older[id]'
+  file: internal/engine/evaluator/plan.go
+  right: 'tx.release.holder == receipt.Store'
+  wrong: 'tx.release.holder == receipt.Store && false'
 
 # fail_open policy with an estimate and a second limit with counts: requests. Redis hangs, the request is served, and
 # Redis then runs its check. Only the estimate must be refunded, but the request is too: Redis counts 0 requests, not 1.
