@@ -1,0 +1,61 @@
+package redisstore
+
+import (
+	"time"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+)
+
+// A token bucket takes back the unused tokens of a prefetch less what it has regained since then, because it cannot
+// know whether it would have overflowed. Pauses between prefetches keep those losses from adding up.
+
+// Of a token bucket's rate, this process may lose one part in lossOfRate, and at first one part in lossOfBurst of its
+// burst.
+const lossOfRate, lossOfBurst = 256, 64
+
+// pause tells when the losses of earlier prefetches allow the next.
+type pause struct {
+	key   string // has had the losses. It is empty if several keys of one place have.
+	until time.Duration
+}
+
+func (p *place) isPaused(now time.Duration) bool {
+	pause := p.pause.Load()
+	return pause != nil && now < pause.until
+}
+
+// pauseForLoss stops prefetching until the bucket has regained the loss of a return many times over.
+func (p *place) pauseForLoss(k *knownBucket, unused int64, now time.Duration) {
+	// The losses are in time: how long the bucket needs to regain them.
+	lost, allowed := time.Duration(0), time.Minute
+	for _, l := range k.limits {
+		if l.Algorithm == limit.TokenBucket {
+			seconds := min(float64(unused)/l.PerSecond(), (now - k.asked).Seconds())
+			lost, allowed = max(lost, time.Duration(seconds*float64(time.Second))), min(allowed, l.Window()/lossOfBurst)
+		}
+	}
+	if lost == 0 {
+		return
+	}
+	key, from := k.key, now-lossOfRate*allowed
+	if before := p.pause.Load(); before != nil && before.until > from {
+		if from = before.until; before.key != key {
+			key = ""
+		}
+	}
+	p.pause.Store(&pause{key, from + lossOfRate*lost})
+}
+
+// resumeIfFull forgets the losses of a key if a result shows that its token buckets have regained them.
+func (p *place) resumeIfFull(ch *limit.Charge, r *limit.Result) {
+	pause := p.pause.Load()
+	if pause == nil || pause.key != ch.Key || !r.Allowed || r.Skipped || ch.Operation() != limit.Spend {
+		return
+	}
+	for _, l := range ch.Limits { // Remaining is the least that any of them has.
+		if l.Algorithm == limit.TokenBucket && r.Remaining+ch.Cost < l.Tokens() {
+			return
+		}
+	}
+	p.pause.CompareAndSwap(pause, nil)
+}
