@@ -193,7 +193,7 @@ func syntaxFault(name string, content []byte, err string) Fault {
 const nonBreakingSpace = "\u00a0"
 
 // spaceOfSyntax finds a non-breaking space where YAML needs a plain one: in an indentation, or after a dash or a colon.
-var spaceOfSyntax = regexp.MustCompile(`(?m)^(?:[ -]*|[^#\n]*?:)` + nonBreakingSpace)
+var spaceOfSyntax = regexp.MustCompile(`(?m)^(?:[ -]*|[^#"'\n]*?:)` + nonBreakingSpace)
 
 // checkSpaces reports a non-breaking space if it has caused an error of the parser. Text from a web page or a chat has
 // those, and an editor does not show them.
