@@ -28,7 +28,8 @@ const (
 type backlog struct {
 	roundTrips *RoundTrips
 
-	arrived, running    atomic.Int64              // calls whose handler has not begun, and has
+	arrived             arrivals
+	running             atomic.Int64              // calls whose handler has begun
 	ended, missed, shed atomic.Int64              // in this interval
 	perSecond           atomic.Int64              // how many calls end while the backlog stands; 0 if it does not
 	began               atomic.Pointer[time.Time] // of this interval
@@ -46,7 +47,7 @@ func (b *backlog) willMissDeadline(ctx context.Context) bool {
 	}
 	now := time.Now()
 	b.tick(now)
-	perSecond, ahead := b.perSecond.Load(), b.arrived.Load()+b.running.Load()
+	perSecond, ahead := b.perSecond.Load(), b.arrived.count(now)+b.running.Load()
 	deadline, ok := ctx.Deadline()
 	if !ok || perSecond == 0 || ahead <= minCalls {
 		return false
@@ -60,25 +61,13 @@ func (b *backlog) willMissDeadline(ctx context.Context) bool {
 func (b *backlog) isOverloaded(now time.Time) bool {
 	b.tick(now)
 	last := b.lastFailure.Load()
-	return last != nil && now.Sub(*last) < overloadedFor || b.arrived.Load()+b.running.Load() > minCalls
-}
-
-// arrivalKey finds the function that stops watching the context of a call that has arrived.
-type arrivalKey struct{}
-
-// arrive counts a call until its handler begins or its context ends. gRPC runs no handler for some calls that it has
-// shown to admit, such as one that expires a moment later, but it ends the context of each.
-func (b *backlog) arrive(ctx context.Context) context.Context {
-	b.arrived.Add(1)
-	return context.WithValue(ctx, arrivalKey{}, context.AfterFunc(ctx, func() { b.arrived.Add(-1) }))
+	return last != nil && now.Sub(*last) < overloadedFor || b.arrived.count(now)+b.running.Load() > minCalls
 }
 
 // begin notes that the handler of a call has begun.
 func (b *backlog) begin(ctx context.Context) {
 	b.running.Add(1)
-	if stop, ok := ctx.Value(arrivalKey{}).(func() bool); ok && stop() {
-		b.arrived.Add(-1)
-	}
+	b.arrived.remove(ctx)
 }
 
 // end notes that the handler of a call has ended, with an answer unless the call was shed.
