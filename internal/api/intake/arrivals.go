@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// arrivals are the calls whose handler has not begun. gRPC runs no handler for some calls that it has shown to admit,
-// such as one that expires a moment later, but it ends the context of each. Those leave within an interval.
+// arrivals are the calls whose handler has not begun. gRPC can drop an admitted call without running its handler, for
+// example if it expires a moment later. It always ends the call's context, so sweep finds such calls.
 // A context.AfterFunc for each call would cost 5 % more CPU.
 type arrivals struct {
 	mu       sync.Mutex
@@ -16,7 +16,7 @@ type arrivals struct {
 	sweptAt  time.Time
 }
 
-// arrivalKey finds the element of a call in its context.
+// arrivalKey is the context key for the list element of a call.
 type arrivalKey struct{}
 
 // add returns the context that remove needs.
@@ -27,7 +27,7 @@ func (a *arrivals) add(ctx context.Context, now time.Time) context.Context {
 	return context.WithValue(ctx, arrivalKey{}, a.contexts.PushBack(ctx))
 }
 
-// remove does nothing if the call has left already.
+// remove does nothing if sweep has removed the call already.
 func (a *arrivals) remove(ctx context.Context) {
 	if e, ok := ctx.Value(arrivalKey{}).(*list.Element); ok {
 		a.mu.Lock()

@@ -9,13 +9,12 @@ import (
 // A token bucket takes back the unused tokens of a prefetch less what it has regained since then, because it cannot
 // know whether it would have overflowed. Pauses between prefetches keep those losses from adding up.
 
-// Of a token bucket's rate, this process may lose one part in lossOfRate, and at first one part in lossOfBurst of its
-// burst.
+// This process may lose 1/lossOfBurst of a token bucket's burst at once, and after that 1/lossOfRate of its rate.
 const lossOfRate, lossOfBurst = 256, 64
 
-// pause tells when the losses of earlier prefetches allow the next.
+// pause has the earliest time for the next prefetch.
 type pause struct {
-	key   string // has had the losses. It is empty if several keys of one place have.
+	key   string // the key that has lost tokens, or "" if several keys of this place have
 	until time.Duration
 }
 
@@ -39,7 +38,8 @@ func (p *place) pauseForLoss(k *knownBucket, unused int64, now time.Duration) {
 	}
 	key, from := k.key, now-lossOfRate*allowed
 	if before := p.pause.Load(); before != nil && before.until > from {
-		if from = before.until; before.key != key {
+		from = before.until
+		if before.key != key {
 			key = ""
 		}
 	}
