@@ -105,6 +105,7 @@ func TestStalls_CostNoMoreAfterEarlierFaults(t *testing.T) {
 		{randomStalls(time.Second, 8*time.Second), 50},
 		{losses(0.01), 200},
 		{losses(0.03), 10},
+		{resets(1200 * ms), 50},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
