@@ -20,6 +20,8 @@ import (
 type names struct {
 	answer atomic.Pointer[net.Resolver]
 	asked  atomic.Int64
+	// inTurn are answers that take the place of answer, the next one for each query.
+	inTurn []*net.Resolver
 }
 
 // newNames makes it the name server of the process until the test ends.
@@ -28,7 +30,9 @@ func newNames(t *testing.T, delay time.Duration, addresses ...string) *names {
 	n.answer.Store(labtest.Names(delay, addresses...))
 	before := net.DefaultResolver
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		n.asked.Add(1)
+		if asked := int(n.asked.Add(1)); n.inTurn != nil {
+			return n.inTurn[asked%len(n.inTurn)].Dial(ctx, "", "")
+		}
 		return n.answer.Load().Dial(ctx, "", "")
 	}}
 	t.Cleanup(func() { net.DefaultResolver = before })
@@ -109,12 +113,40 @@ func TestStore_FindsTheMasterOfAName(t *testing.T) {
 	run(t, named(port), quick()).serving().decidesAt(second)
 }
 
-// TestStore_SlowNameServer: a look-up takes longer than a round trip to Redis may.
-func TestStore_SlowNameServer(t *testing.T) {
-	// Package net makes its channels at the first look-up, and they must not belong to a bubble.
+// lookUpOnce has package net make its channels, which must not belong to a bubble.
+func lookUpOnce(t *testing.T) {
 	if _, err := labtest.Names(0, "127.0.0.1").LookupHost(t.Context(), "redis.test."); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func TestStore_MovesOnlyAtRegularLookUpsIfEachAnswerHasAnotherAddress(t *testing.T) {
+	lookUpOnce(t)
+	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
+		const lookup = 20 * time.Millisecond
+		n := newNames(t, 0)
+		_, port, _ := net.SplitHostPort(server.Addr())
+		for range 7 {
+			ip, _, _ := net.SplitHostPort(server.Network.NewServer(admitting).Addr())
+			n.inTurn = append(n.inTurn, labtest.Names(lookup, ip))
+		}
+		byName := named(port)
+		byName.Access.Dialer = server.Network
+		var moves atomic.Int64
+		cfg := redisstore.Config{Connections: 4}
+		cfg.Hooks.MasterChanged = func(string, string) { moves.Add(1) }
+		t.Cleanup(func() { time.Sleep(lookup) }) // The name server ends what it has begun.
+		run(t, byName, cfg)
+		time.Sleep(time.Minute)
+		if got := moves.Load(); got == 0 || got > 24 { // The pauses between look-ups last 2.5 to 5 s.
+			t.Errorf("the store has moved %d times in a minute, want 1 to 24", got)
+		}
+	})
+}
+
+// TestStore_SlowNameServer: a look-up takes longer than a round trip to Redis may.
+func TestStore_SlowNameServer(t *testing.T) {
+	lookUpOnce(t)
 	onFakeClock(t, func(t *testing.T, server *memredis.Server) {
 		const lookup = 150 * time.Millisecond
 		ip, port, _ := net.SplitHostPort(server.Addr())
