@@ -103,3 +103,23 @@ func TestGaps_GiveTheTrueReasonInTheWordsOfThePolicy(t *testing.T) {
 		}
 	}
 }
+
+func TestCompare_BlamesOnlyTheReleaseForStrayEndsBesideAFallbackRate(t *testing.T) {
+	for fields, want := range map[string]bool{"fallback_rate_per_process: 50/s": true, "": false} {
+		file := filepath.Join(t.TempDir(), "policies.yaml")
+		text := "{domain: mesh, policies: [{endpoint_id: a, match: {}, token_bucket: {rate: 50/s}, " +
+			"running: {limit: 2, for_at_most: 10min}, fail_mode: fail_open, " + fields + "}]}"
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		set, err := policy.Load(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := gateway(set)
+		m.EndsStray = true
+		if r := m.Compare(set.Domain("mesh"), time.Now()); !r.HasOldOutageRules || r.IsOnlyOlderRelease != want {
+			t.Errorf("%q: got %+v", fields, r)
+		}
+	}
+}
