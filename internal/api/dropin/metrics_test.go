@@ -193,3 +193,20 @@ func decide(t *testing.T, m *Metrics, charges []limit.Charge) {
 	}
 	m.Execute(t.Context(), &plan)
 }
+
+func TestMetrics_CountCallsDuringAFlush(t *testing.T) {
+	m := &Metrics{requested: map[string]*hits{}}
+	m.configured.Store(&map[string]*hits{})
+	m.hits("shop.user_ann")
+	visits := 0
+	m.each(func(string, *hits) {
+		visits++
+		if !m.mu.TryLock() {
+			t.Fatal("a call would wait for the flush")
+		}
+		m.mu.Unlock()
+	})
+	if visits != 1 {
+		t.Errorf("the flush has seen %d counters, want 1", visits)
+	}
+}

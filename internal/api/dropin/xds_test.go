@@ -183,7 +183,7 @@ func TestSubscription_FollowsAControlPlane(t *testing.T) {
 
 		there.set("2", "a=none", "b=2")
 		check("with a mistake in one domain", "a=1 b=2",
-			`NACK, has : xDS resource a: unit is "unknown", want second, minute, hour, day, week, month or year`)
+			`NACK, has part of 2: xDS resource a: unit is "unknown", want second, minute, hour, day, week, month or year`)
 		time.Sleep(time.Minute)
 		if n := len(there.heard()); n < 5 || n > 15 {
 			t.Errorf("%d refusals in a minute, want one each %v", n, refusalPause)
@@ -224,10 +224,10 @@ func TestSubscription_GetsTheRollbackOfARefusedUpdate(t *testing.T) {
 		limits, heard string
 	}{
 		"nothing is installed":       {[]string{"a=none", "b=1"}, "a=1 b=1", "NACK, has good:"},
-		"a limit is changed":         {[]string{"a=none", "b=2"}, "a=1 b=2", "NACK, has :"},
-		"a domain is added":          {[]string{"a=none", "b=1", "c=1"}, "a=1 b=1 c=1", "NACK, has :"},
-		"an invalid domain is added": {[]string{"a=1", "b=2", "c=none"}, "a=1 b=2", "NACK, has :"},
-		"a domain is removed":        {[]string{"a=none"}, "a=1", "NACK, has :"},
+		"a limit is changed":         {[]string{"a=none", "b=2"}, "a=1 b=2", "NACK, has part of bad:"},
+		"a domain is added":          {[]string{"a=none", "b=1", "c=1"}, "a=1 b=1 c=1", "NACK, has part of bad:"},
+		"an invalid domain is added": {[]string{"a=1", "b=2", "c=none"}, "a=1 b=2", "NACK, has part of bad:"},
+		"a domain is removed":        {[]string{"a=none"}, "a=1", "NACK, has part of bad:"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -259,6 +259,26 @@ func TestSubscription_GetsTheRollbackOfARefusedUpdate(t *testing.T) {
 					t.Errorf("the control plane was reported as unavailable %d times", n)
 				}
 			})
+		})
+	}
+}
+
+// go-control-plane gives the empty version to a snapshot without this type of resource.
+func TestSubscription_GetsAnEmptySnapshotAfterARefusedUpdate(t *testing.T) {
+	for _, update := range [][]string{{"a=none", "b=1"}, {"a=none", "b=2"}} {
+		synctest.Test(t, func(t *testing.T) {
+			there := &controlPlane{t: t}
+			there.start()
+			defer there.stop()
+			source, _ := subscribe(t, there)
+			there.set("good", "a=1", "b=1")
+			there.set("bad", update...)
+			time.Sleep(time.Minute)
+			there.set("")
+			time.Sleep(2*refusalPause + vanishedFor + time.Second)
+			if got, fault := limitsOf(source.Current()), source.Status().LastError; got != "" || fault != "" {
+				t.Errorf("%s: after the deletion, the limits are %q, and the error is %q", update, got, fault)
+			}
 		})
 	}
 }
