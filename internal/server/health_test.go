@@ -17,6 +17,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
 func newHealth(t *testing.T) *proxyHealth {
@@ -81,6 +82,52 @@ func TestHealth_AReplicaWithoutRedisIsDegradedOnlyForGeneratedClusters(t *testin
 		time.Sleep(proxies.CheckInterval)
 		h.want(t, "SERVING []", proxies.DegradedHeader, "true")
 	})
+}
+
+// flap reports three outages of one Redis, as its breaker would.
+func (h *proxyHealth) flap() {
+	for range 3 {
+		h.server.flaps.Note(failure.Transition{From: failure.Closed, To: failure.Open})
+	}
+}
+
+func TestHealth_AReplicaWhoseBreakerFlapsIsDegradedForAWhileAndSaysSo(t *testing.T) {
+	h := newHealth(t)
+	h.server.setReady(true)
+	synctest.Test(t, func(t *testing.T) {
+		h.flap()
+		for _, step := range []struct {
+			after            time.Duration
+			health, problems string
+		}{
+			{29 * time.Second, "SERVING [flapping]", "flapping_redis"},
+			{10 * time.Second, "SERVING []", "flapping_redis"},
+			{10 * time.Second, "SERVING []", ""},
+		} {
+			time.Sleep(step.after)
+			h.want(t, step.health, proxies.DegradedHeader, "true")
+			kinds := ""
+			for _, p := range h.server.statePage(h.server.history.Recent()).Problems {
+				kinds += p.Kind
+			}
+			if kinds != step.problems {
+				t.Errorf("the problems are %q, want %q", kinds, step.problems)
+			}
+		}
+	})
+}
+
+// The other replicas may be degraded for the same flaps, and then "degraded" moves no proxy away.
+func TestHealth_ADrainAfterFlapsEndsByFailingTheChecksOfProxies(t *testing.T) {
+	h := newHealth(t)
+	h.flap()
+	h.server.isDraining.Store(true)
+	h.want(t, "SERVING [draining]", proxies.DegradedHeader, "true")
+	if !h.server.mustLeave.Load() {
+		t.Fatal("the replica would close its port while proxies still call it")
+	}
+	h.server.isLeaving.Store(true)
+	h.want(t, "NOT_SERVING []", proxies.DegradedHeader, "true")
 }
 
 func TestHealth_ADrainWithoutRedisEndsByFailingTheChecksOfProxies(t *testing.T) {

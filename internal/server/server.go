@@ -69,6 +69,7 @@ type Server struct {
 	configured chan struct{} // closed when there are policies
 	store      Store
 	roundTrips *intake.RoundTrips
+	flaps      *telemetry.Flaps
 	guard      *failure.Guard
 	server     *rls.Server
 	quotas     *rlqs.Server
@@ -144,7 +145,7 @@ func New(cfg Config) (*Server, error) {
 	if cfg.DropIn != nil {
 		s.store.Store = s.withSecondKeys(s.store.Store)
 	}
-	s.background, s.roundTrips = builder.background, &builder.roundTrips
+	s.background, s.roundTrips, s.flaps = builder.background, &builder.roundTrips, &builder.flaps
 	limiter := emergency.NewSized(cfg.Store.BucketBytes)
 	parts, err := s.newGuard(limiter)
 	if err != nil {

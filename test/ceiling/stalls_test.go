@@ -130,6 +130,39 @@ func TestStalls_CostNoMoreAfterEarlierFaults(t *testing.T) {
 	}
 }
 
+func TestLosses_OfOneReplicaFailFewRequests(t *testing.T) {
+	t.Parallel()
+	play(t, setup{replicas: 3, policies: 1}, func(f *fleet) {
+		o, _ := f.endure(losses(0.1), 60, 5*time.Minute)
+		if f.Log(o); o.failed() > 0.03 {
+			f.Error("want at most 3 % failed")
+		}
+		f.endure(calm, 60, 35*time.Second)
+		if !f.all[0].isHealthy.Load() {
+			f.Error("Envoy still avoids the replica 35 s after its fault")
+		}
+	})
+}
+
+// Envoy prefers a new replica until its breaker has flapped too.
+func TestStalls_SpreadTheCallsOverAllReplicasSoonAfterOneHasJoined(t *testing.T) {
+	t.Parallel()
+	play(t, setup{replicas: 3, policies: 1}, func(f *fleet) {
+		trouble := stalls(300*ms, 2*time.Second)
+		f.endure(trouble, 200, 20*time.Second)
+		f.add(1)
+		if o, explained := f.endure(trouble, 200, 10*time.Second); o.failed() > explained {
+			f.Errorf("while a replica joins: %v, and the stalls explain up to %.1f %%", o, 100*explained)
+		}
+		for range 30 {
+			if healthy := f.count(func(r *replica) bool { return r.isHealthy.Load() }); healthy > 0 {
+				f.Fatalf("Envoy sends all calls to %d of 4 replicas", healthy)
+			}
+			f.endure(trouble, 200, 2*time.Second)
+		}
+	})
+}
+
 // link is the way of one replica to the master. It implements redisstore.Mover and redisconn.Dialer.
 type link struct {
 	*sentinels

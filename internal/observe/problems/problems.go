@@ -45,7 +45,7 @@ func OfReplica(s *Snapshot) Report {
 	f, limits := findings{problems: []summary.Problem{}, notices: []summary.Problem{}}, limitsOf(s)
 	f.addMode(s, limits)
 	f.addStore(s)
-	f.addFlapping(s.Traffic.Checks)
+	f.addFlapping(s.Traffic.Checks, s.BreakerFlaps)
 	f.addMemory(s)
 	f.addOpenFiles(s.Resources)
 	f.addFiles(s)

@@ -42,6 +42,8 @@ type Snapshot struct {
 	Evictions []telemetry.Eviction
 	// KeyPrefix is what Redis has before the key of each bucket.
 	KeyPrefix string
+	// BreakerFlaps is true if a circuit breaker keeps opening.
+	BreakerFlaps bool
 
 	Callers   Callers
 	Proxies   proxies.Status

@@ -23,7 +23,7 @@ func TestFindings_TellAFlappingRedisFromOneOutage(t *testing.T) {
 		for _, failed := range c.failedOf1000 {
 			steps = append(steps, Checks{All: 1000, WithoutRedis: failed})
 		}
-		f.addFlapping(steps)
+		f.addFlapping(steps, false)
 		if got := len(f.problems) == 1; got != c.want {
 			t.Errorf("%s: got %v", name, f.problems)
 		}

@@ -9,6 +9,7 @@ type Degradation string
 const (
 	Draining Degradation = "draining"
 	NoRedis  Degradation = "no_redis"
+	Flapping Degradation = "flapping"
 	Slow     Degradation = "slow"
 )
 
@@ -18,7 +19,7 @@ type DegradedChecks struct{ checks *prometheus.CounterVec }
 // NewDegradedChecks returns a DegradedChecks that counts in reg.
 func NewDegradedChecks(reg prometheus.Registerer) DegradedChecks {
 	checks := degradedChecksTotal.counterVec(reg)
-	for _, reason := range []Degradation{Draining, NoRedis, Slow} {
+	for _, reason := range []Degradation{Draining, NoRedis, Flapping, Slow} {
 		checks.WithLabelValues(string(reason))
 	}
 	return DegradedChecks{checks}
