@@ -24,8 +24,11 @@ func outageRules(t *testing.T, fragment string) (rules string) {
 			rules += fmt.Sprintln(filter)
 		}
 	}
-	return rules
+	return withoutPreflights.Replace(rules)
 }
+
+// withoutPreflights undoes a later repair of the rules for a header, which makes no proxy stale: see proxies/revised.go.
+var withoutPreflights = strings.NewReplacer(".contains(',') : request.method == 'OPTIONS')", " : '').contains(',')")
 
 func TestGeneratedConfiguration_IsStaleOnlyIfItsOutageRulesChange(t *testing.T) {
 	t.Parallel()

@@ -152,9 +152,15 @@ func (c *chain) responseReaders() (readers []string) {
 		"header_to_metadata.v3.Config", "response_rules:"+list(rules)))
 }
 
+// noValue is the CEL expression for the value of an attribute that the request lacks.
+const noValue = "''"
+
 // valueOf returns the CEL expression for an attribute of the request. Its value is empty if the request has none,
 // and can be of the type bytes.
-func (c *chain) valueOf(a match.Attribute) string {
+func (c *chain) valueOf(a match.Attribute) string { return c.valueOr(a, noValue) }
+
+// valueOr is valueOf with the expression for a request that lacks a claim, metadata or a certificate.
+func (c *chain) valueOr(a match.Attribute, missing string) string {
 	switch a.Source {
 	case match.Header:
 		if slices.Contains(c.asSent, a.Field) {
@@ -168,19 +174,19 @@ func (c *chain) valueOf(a match.Attribute) string {
 		return clientNote.inCEL()
 	case match.MTLSIdentity:
 		if c.acceptsTunnels {
-			return fmt.Sprintf("size(%s) > 0 ? %[1]s : %s", identityNote.inCEL(), identityValue())
+			return fmt.Sprintf("size(%s) > 0 ? %[1]s : %s", identityNote.inCEL(), identityValue(missing))
 		}
-		return identityValue()
+		return identityValue(missing)
 	case match.Host:
 		return hostNote.inCEL()
 	case match.Query, match.Cookie:
 		return pickedValue(a)
 	case match.Metadata:
-		return scalarIfExists(strings.Split(a.Field, ":")) + "''"
+		return scalarIfExists(strings.Split(a.Field, ":")) + missing
 	case match.ClaimValues, match.MetadataValues:
 		return fmt.Sprintf("%s in filter_state ? filter_state[%[1]s] : ''", celString(stateFor(a)))
 	case match.Claim:
-		return c.claimValue(a.Field, scalarIfExists)
+		return c.claimValue(a.Field, scalarIfExists, missing)
 	case match.PathParam, match.ResponseHeader, match.ResponseMetadata:
 	}
 	panic(unsupported("a value", a))
@@ -191,21 +197,21 @@ func headerValue(name, otherwise string) string {
 	return fmt.Sprintf("%s in request.headers ? request.headers[%[1]s] : %s", celString(name), otherwise)
 }
 
-func identityValue() (cel string) {
+func identityValue(missing string) (cel string) {
 	for _, field := range []string{"uri_san", "dns_san", "subject"} {
 		cel += fmt.Sprintf("has(connection.%s_peer_certificate) ? connection.%[1]s_peer_certificate : ", field)
 	}
-	return cel + "''"
+	return cel + missing
 }
 
 // claimValue returns the expression for a claim, made of what ifExists returns for each place where it can be.
-func (c *chain) claimValue(field string, ifExists func(path []string) string) (cel string) {
+func (c *chain) claimValue(field string, ifExists func(path []string) string, missing string) (cel string) {
 	for _, payload := range c.payloads {
 		for _, path := range match.ClaimPaths(field) {
 			cel += ifExists(append([]string{"envoy.filters.http.jwt_authn", payload}, path...))
 		}
 	}
-	return cel + "''"
+	return cel + missing
 }
 
 // wholeValue returns the expression for a claim or for metadata, of any type.
@@ -217,7 +223,7 @@ func (c *chain) wholeValue(a match.Attribute) string {
 	if a.Source == match.MetadataValues {
 		return ifExists(strings.Split(a.Field, ":")) + "''"
 	}
-	return c.claimValue(a.Field, ifExists)
+	return c.claimValue(a.Field, ifExists, noValue)
 }
 
 func stateFor(a match.Attribute) string { return Name + "." + a.Key() }
