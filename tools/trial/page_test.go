@@ -6,6 +6,7 @@ import (
 	"context"
 	"net/http"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -115,8 +116,8 @@ type browser struct {
 }
 
 // newBrowser starts a browser. Whatever it complains about fails the test, such as a script that breaks or that violates
-// the Content-Security-Policy.
-func newBrowser(t *testing.T) *browser {
+// the Content-Security-Policy, unless the complaint contains an expected text.
+func newBrowser(t *testing.T, expected ...string) *browser {
 	t.Helper()
 	if _, err := exec.LookPath("chromium"); err != nil && testing.Short() {
 		t.Skip("left out by -short: chromium is not installed")
@@ -135,7 +136,8 @@ func newBrowser(t *testing.T) *browser {
 			if err != nil {
 				return
 			}
-			if !strings.Contains(m.Text, "net::ERR_") { // The service may be gone.
+			isExpected := slices.ContainsFunc(expected, func(text string) bool { return strings.Contains(m.Text, text) })
+			if !isExpected && !strings.Contains(m.Text, "net::ERR_") { // The service may be gone.
 				t.Errorf("the browser complains: %s", m.Text)
 			}
 		}

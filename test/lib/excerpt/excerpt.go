@@ -20,6 +20,8 @@ const (
 	mtls       = "docs/install/mtls.md"
 	demo       = "docs/guides/pdftalk-and-resumint.md"
 
+	envoyBlocks = "docs/reference/envoy-blocks.md"
+
 	// GatewayChart is how the commands name the Helm chart of Envoy Gateway.
 	GatewayChart = "oci://docker.io/envoyproxy/gateway-helm"
 	// installedVersion keeps "helm upgrade" from changing the version of Envoy Gateway.
@@ -86,6 +88,11 @@ var (
 	IstioSizeLimit   = block(istio, "yaml", "priority: 1001", "max_request_bytes: 4096")
 	IstioUnbuffered  = block(istio, "yaml", "HTTP_ROUTE", "name: unbuffered")
 	GatewaySizeLimit = block(gateway, "yaml", "requestBuffer: {limit: 4Ki}", "name: orders")
+
+	StartingEnvoy = block("docs/getting-started.md", "yaml", "http_filters:", "route_config:", "port_value: 10000", "port_value: 8080")
+	JWTFilter     = block(envoyBlocks, "yaml", "jwt_authn", "jwks.json")
+	CORSFilter    = block(envoyBlocks, "yaml", "cors.v3.Cors}")
+	CORSPolicy    = block(envoyBlocks, "yaml", "https://app.example", "allow_headers: ")
 
 	MCPFilter     = block("docs/guides/mcp.md", "yaml", "traffic_mode")
 	MCPHost       = block("docs/guides/mcp.md", "yaml", "domains:")
