@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
@@ -68,6 +70,23 @@ func TestPreflight_ExitsByTheWorst(t *testing.T) {
 	got := examine(t, append([]string{"--strict"}, withAdmin...)...)
 	if got.code != 1 || !strings.Contains(got.errOut, "--strict") {
 		t.Errorf("a warning with --strict: exit code %d, stderr %q", got.code, got.errOut)
+	}
+}
+
+func TestPreflight_FailsIfItIsInterrupted(t *testing.T) {
+	t.Parallel()
+	server := labtest.NewServer(t, lab.Config{})
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "preflight", "--redis", server.URL(), "--timeout", "1m")
+	var out strings.Builder
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), program()...), &out, &out
+	kit.Check(t, server.Client().Do(t.Context(), "client", "pause", testTimeout.Milliseconds(), "write").Err())
+	kit.Check(t, cmd.Start())
+	labtest.Eventually(t, "a paused script", func() bool {
+		return server.Client().InfoMap(t.Context(), "clients").Item("Clients", "blocked_clients") == "1"
+	})
+	kit.Check(t, cmd.Process.Signal(os.Interrupt))
+	if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 1 || !strings.Contains(out.String(), "interrupted") {
+		t.Errorf("got %v and\n%s", err, &out)
 	}
 }
 

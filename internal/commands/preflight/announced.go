@@ -25,6 +25,30 @@ func (d *deployment) announcedAddress(n *server) string {
 	return n.ownAddress
 }
 
+// askAtOwnAddresses asks each listed node of a Cluster again at the address that it announces, because a load balancer or
+// a name can lead each connection to another node. A node keeps its listed address if it does not answer at the
+// other, or if both stand for the same single IP address and port.
+func (s *survey) askAtOwnAddresses(ctx context.Context, listed []*server) (nodes, aliases []*server) {
+	var addresses []string
+	for _, n := range up(listed) {
+		if n.ownAddress != "" && n.ownAddress != n.address {
+			addresses = append(addresses, n.ownAddress)
+		}
+	}
+	direct := up(s.find(ctx, nil, addresses, s.askNode))
+	for _, n := range listed {
+		i := slices.IndexFunc(direct, func(d *server) bool { return d.address == n.ownAddress && d.self().ID == n.self().ID })
+		if i < 0 || direct[i].id == s.locate(ctx, n.address).id {
+			nodes = append(nodes, n)
+			continue
+		}
+		if nodes = append(nodes, direct[i]); direct[i].id != n.id {
+			aliases = append(aliases, n)
+		}
+	}
+	return nodes, aliases
+}
+
 // tryAnnounced connects to each master of a Cluster that has answered at another address than it announces. The
 // service uses the addresses in --redis only to find the masters.
 func (s *survey) tryAnnounced(ctx context.Context, d *deployment) {

@@ -778,6 +778,25 @@ func TestChecks_AdviseAStartOnlyAfterPromotingALoneReplica(t *testing.T) {
 	}
 }
 
+func TestChecks_AdviseAResetOfSentinelsOnlyWhileThereIsAMaster(t *testing.T) {
+	for isMasterDown, want := range map[bool][]string{true: nil, false: {"reachable", "sentinels-down"}} {
+		d := healthySentinel()
+		d.sentinels[0].err, d.sentinels[2].others[0]["flags"] = "cannot be reached: refused", "s_down,sentinel"
+		if isMasterDown {
+			d.nodes[0].err = "cannot be reached: refused"
+		}
+		var got []string
+		for _, r := range runChecks(d) {
+			if strings.Contains(r.Remedy, "SENTINEL RESET") {
+				got = append(got, r.Check)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("the master is down: %t. The reset is advised by %q, want %q", isMasterDown, got, want)
+		}
+	}
+}
+
 func TestChecks_ShortenALongReplyOfAServer(t *testing.T) {
 	d := healthyStandalone()
 	d.nodes[0].err = strings.Repeat("é", 10_000)

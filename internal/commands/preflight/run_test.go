@@ -553,6 +553,23 @@ func TestRun_SurvivesWhateverServersSay(t *testing.T) {
 	}
 }
 
+func TestRun_FailsIfItIsInterruptedInTheMeasurement(t *testing.T) {
+	t.Parallel()
+	server := labtest.NewServer(t, lab.Config{})
+	cfg := patient(server.URL())
+	cfg.Pace, cfg.Total = time.Hour, time.Hour // The run stays in the pause after its first call.
+	ctx, interrupt := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { _, err := preflight.Run(ctx, cfg); ended <- err }()
+	labtest.Eventually(t, "a measured call", func() bool {
+		return strings.Contains(server.Client().Info(t.Context(), "commandstats").Val(), "cmdstat_set:")
+	})
+	interrupt()
+	if err := <-ended; err == nil {
+		t.Error("there is a report, as if all checks were done")
+	}
+}
+
 func TestRun_RejectsAnInvalidConfig(t *testing.T) {
 	for name, cfg := range map[string]preflight.Config{
 		"no URL":             {},

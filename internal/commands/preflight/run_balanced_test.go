@@ -1,0 +1,72 @@
+package preflight_test
+
+import (
+	"io"
+	"net"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/internal/commands/preflight"
+	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
+	"github.com/honestlimit/ratelimit/test/lib/kit"
+	"github.com/honestlimit/ratelimit/test/lib/labtest"
+)
+
+// roundRobin returns an address that passes each connection to the next node, beginning with the first.
+func roundRobin(t *testing.T, nodes []*lab.Node, first int) string {
+	balancer, err := net.Listen("tcp", "127.0.0.1:0")
+	kit.Check(t, err)
+	t.Cleanup(func() { balancer.Close() })
+	go func() {
+		for i := first; ; i++ {
+			from, err := balancer.Accept()
+			if err != nil {
+				return
+			}
+			to, err := net.Dial("tcp", nodes[i%len(nodes)].Addr())
+			if err != nil {
+				from.Close()
+				continue
+			}
+			go func() { _, _ = io.Copy(to, from); to.Close() }()
+			go func() { _, _ = io.Copy(from, to); from.Close() }()
+		}
+	}()
+	return balancer.Addr().String()
+}
+
+// wantSameBehindABalancer compares the report for direct with those for a URL around the address of a load balancer.
+func wantSameBehindABalancer(t *testing.T, direct preflight.Config, nodes []*lab.Node, scheme, path string) {
+	for _, admin := range []redisconn.Access{direct.Admin, {}} {
+		direct.Admin = admin
+		want := statuses(run(t, direct))
+		for first := range nodes {
+			balanced := direct
+			balanced.URL = scheme + roundRobin(t, nodes, first) + path
+			got := run(t, balanced)
+			if diff := cmp.Diff(want, statuses(got)); diff != "" {
+				t.Errorf("beginning with %s (-direct +balanced):\n%s%s", nodes[first].Name(), diff, printed(t, got))
+			}
+		}
+	}
+}
+
+func TestRun_JudgesAClusterBehindOneAddress(t *testing.T) {
+	t.Parallel()
+	set := labtest.NewCluster(t, lab.Config{Secrets: lab.NewSecrets(), NodeTimeout: testTimeout, RedisLines: []string{noSlowLog}})
+	cfg := patient(set.URL())
+	cfg.Data, cfg.Admin = access(set.ServiceLogin()), access(set.OperatorLogin())
+	wantSameBehindABalancer(t, cfg, set.Nodes(), "cluster://", "")
+}
+
+func TestRun_JudgesSentinelsOrTheirMasterBehindOneAddress(t *testing.T) {
+	t.Parallel()
+	set := labtest.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets(), DownAfter: testTimeout, RedisLines: []string{noSlowLog}})
+	cfg := patient(set.URL())
+	cfg.Data, cfg.Sentinels, cfg.Admin = access(set.ServiceLogin()), access(set.SentinelLogin()), access(set.OperatorLogin())
+	wantSameBehindABalancer(t, cfg, set.Sentinels(), "sentinel://", "/mymaster")
+	cfg.URL = "redis://" + set.Node("redis-0").Addr()
+	wantSameBehindABalancer(t, cfg, set.Data(), "redis://", "")
+}
