@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -123,6 +124,12 @@ func (d deployment) restartMaster() {
 func (c command) wantFailed(names ...string) drill.Report {
 	c.t.Helper()
 	kit.Check(c.t, c.Signal(os.Interrupt))
+	return c.wantEnded(names...)
+}
+
+// wantEnded is wantFailed for a drill that ends by itself.
+func (c command) wantEnded(names ...string) drill.Report {
+	c.t.Helper()
 	passed, reports := c.result()
 	var failed []string
 	for _, check := range reports[0].Checks {
@@ -211,9 +218,13 @@ func TestAttach_FailsIfTheMasterIsFull(t *testing.T) {
 func TestAttach_FailsIfItHasTestedNothing(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, lab.Config{})
-	d.attach("all", d.asking("closed", "--domain=typo")...).wantFailed(matches, decides)
-	d.attach("all", d.asking("typo")...).wantFailed(matches, decides)
-	d.attach("all", d.asking("exempt")...).wantFailed(matches, decides)
+	fault := filepath.Join(t.TempDir(), "fault")
+	for _, flags := range [][]string{d.asking("closed", "--domain=typo"), d.asking("typo"), d.asking("exempt")} {
+		d.attach("all", append(flags, "--inject=touch "+fault)...).wantEnded(injected, matches, decides)
+	}
+	if _, err := os.Stat(fault); err == nil {
+		t.Error("a drill has injected its fault, although no policy counts its requests")
+	}
 	d.attach("all", "--inject=exit 3").wantFailed(injected)
 	d.attach("all", "--inject=echo begun; sleep 600").wantFailed(injected)
 }

@@ -131,19 +131,28 @@ func (c AttachConfig) look(ctx context.Context, rec *recording, o *offer, before
 		if redisconn.Sleep(ctx, rec.cfg.Before) {
 			beforeFault()
 		}
-		injection := c.inject(ctx, rec)
+		var counted Check
+		rec.locked(func() { counted = rec.checkPolicyMatches() })
+		injection := c.inject(ctx, rec, counted.Passed)
 		rec.check(injection)
 		rec.cfg.OnProgress(injection.Got)
+		if !counted.Passed {
+			cancel() // The drill has failed already.
+		}
 	}
 	<-ctx.Done()
 	close(stop)
 	return <-loaded
 }
 
-func (c AttachConfig) inject(ctx context.Context, rec *recording) Check {
+func (c AttachConfig) inject(ctx context.Context, rec *recording, isCounted bool) Check {
 	check := Check{Name: "the fault is injected", Want: "exit status 0"}
 	if ctx.Err() != nil {
 		check.Got = "the drill ended before the fault was to be injected"
+		return check
+	}
+	if !isCounted {
+		check.Got = "--inject was not run, because no policy counts the requests"
 		return check
 	}
 	rec.act(Injected, "the fault that was named")
