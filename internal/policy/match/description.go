@@ -92,15 +92,19 @@ func (s *Spec) Lacking(r *Request) (lacking Attribute) {
 	var b budget
 	isLacking := func(c Condition) bool { return r.Lacks(c.Attribute) }
 	for _, a := range s.Alternatives {
-		i := slices.IndexFunc(a.Conditions, isLacking)
-		given := a
-		given.Conditions = slices.DeleteFunc(slices.Clone(a.Conditions), isLacking)
+		given, first := a, Attribute{}
+		if i := slices.IndexFunc(a.Conditions, isLacking); i >= 0 {
+			given.Conditions, first = slices.DeleteFunc(slices.Clone(a.Conditions), isLacking), a.Conditions[i].Attribute
+		}
+		if a.Hosts != nil && r.Host == "" {
+			given.Hosts, first = nil, Attribute{Source: Host}
+		}
 		switch holds, _ := given.holds(r, &b, s.IsExemption); {
 		case holds == never:
-		case i < 0:
+		case !first.IsSet():
 			return Attribute{}
 		default:
-			lacking = a.Conditions[i].Attribute
+			lacking = first
 		}
 	}
 	return lacking
