@@ -49,7 +49,8 @@ const (
 	Limited
 	// Rejected requests were denied by another filter of the proxy, such as authentication.
 	Rejected
-	// Unrouted requests had no route to a backend, such as a redirect. Envoy asks no rate limit service about those.
+	// Unrouted requests had no route to a backend, such as a redirect, or were answered ahead of all limits, such as a
+	// CORS preflight. Envoy asks no rate limit service about those.
 	Unrouted
 )
 

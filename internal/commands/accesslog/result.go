@@ -6,6 +6,21 @@ import (
 	"strings"
 )
 
+// These begin the response code details of Envoy's own answers, as its source has them.
+var (
+	// rejections come from filters between the limits with before_auth and the others.
+	rejections = []string{
+		"ext_authz_", "jwt_authn_access_denied", "rbac_access_denied", "oauth.", "csrf_origin_mismatch", "lua_response",
+		// These are those of api_key_auth, whose older versions misspell one.
+		"missing_api_key", "unknown_api_key", "unkonwn_api_key", "client_not_allowed", "missing_key_sources",
+		"missing_credentials",
+	}
+	// answersWithoutLimits are given without a route to a backend, or ahead of all limits.
+	answersWithoutLimits = []string{
+		"direct_response", "route_not_found", "cluster_not_found", "cors_response", "health_check_",
+	}
+)
+
 // setResult goes by Envoy's response flags and response code details. If the line has neither, a 429 without an
 // upstream host is assumed to come from a rate limit.
 func (p *parser) setResult(e *entry) {
@@ -34,9 +49,9 @@ func resultOf(details string, flags []byte) Result {
 		return Served // Most lines end here.
 	case hasFlag(flags, "RL", "RateLimited") || detailed("request_rate_limited", "local_rate_limited"):
 		return Limited
-	case hasFlag(flags, "UAEX") || detailed("ext_authz_", "jwt_authn_access_denied", "rbac_access_denied"):
+	case hasFlag(flags, "UAEX") || detailed(rejections...) || strings.HasSuffix(details, "_for_basic_auth"):
 		return Rejected
-	case hasFlag(flags, "NR", "NC") || detailed("direct_response", "route_not_found", "cluster_not_found"):
+	case hasFlag(flags, "NR", "NC") || detailed(answersWithoutLimits...):
 		return Unrouted
 	case hasFlag(flags, "UH", "UF", "UO") || detailed("no_healthy_upstream", "rate_limiter_error"):
 		return Unreached

@@ -1,6 +1,7 @@
 package output
 
 import (
+	"io"
 	"strings"
 	"testing"
 
@@ -27,5 +28,23 @@ func TestResult_NamesTheAssumedUnitWithoutADoubt(t *testing.T) {
 	err = r.WriteJSON(&out)
 	if err != nil || !strings.Contains(strings.Join(strings.Fields(out.String()), ""), `"request_time_units":["ms"]`) {
 		t.Errorf("got %v and\n%s", err, &out)
+	}
+}
+
+func TestResult_WarnsOfLateLinesInEveryForm(t *testing.T) {
+	set, err := policy.Load("../../../../docs/runbooks/policies")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := Result{Report: &replay.Report{}, Config: replay.Config{Set: set, Domain: "shop"}}
+	r.Logs.TooLate = 7
+	const warning = "7 lines came too late"
+	for want, write := range map[string]func(io.Writer) error{
+		"Warning: " + warning: r.WriteText, "<b>Warning:</b> " + warning: r.WriteHTML, `"warnings": [ "` + warning: r.WriteJSON,
+	} {
+		var out strings.Builder
+		if err := write(&out); err != nil || !strings.Contains(strings.Join(strings.Fields(out.String()), " "), want) {
+			t.Errorf("got %v and no %q in\n%s", err, want, &out)
+		}
 	}
 }
