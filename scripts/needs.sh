@@ -12,6 +12,7 @@ package() {
 	dropbear) echo dropbear-bin ;; # without a service that would listen on this machine
 	ssh) echo openssh-client ;;
 	ip) echo iproute2 ;;
+	java) echo default-jre-headless ;;
 	systemd-analyze) echo systemd ;;
 	promtool) echo prometheus ;;
 	dockerd) echo "docker.io iptables" ;;
