@@ -271,3 +271,18 @@ func passwordFile(t *testing.T, password string) string {
 	}
 	return path
 }
+
+func TestLookUp_ByAPathNamesThePoliciesForHosts(t *testing.T) {
+	t.Parallel()
+	const limit = "sliding_window: {limit: 9, window: 1h}, fail_mode: fail_closed"
+	policies := policyFile(t, "{domain: mesh, policies: [{endpoint_id: all, match: {}, "+limit+"}, "+
+		"{endpoint_id: exports, match: {hosts: [a.test], path: /export}, "+limit+"}]}")
+	for _, command := range [][]string{{"explain"}, {"bucket", "--redis", labtest.NewServer(t, lab.Config{}).URL()}} {
+		for header, want := range map[string]bool{"accept: */*": true, "host: b.test": false} {
+			got := ratelimit(t, append(command, "--policies", policies, "GET", "/export", "-H", header)...)
+			if strings.Contains(got.errOut, "not checked: the rules of policy exports") != want || got.code != 0 {
+				t.Errorf("%s with %s: %+v", command[0], header, got)
+			}
+		}
+	}
+}

@@ -23,10 +23,14 @@ func IsRequest(args []string) bool {
 	return len(args) == 2 && !strings.Contains(args[0], "=") && strings.Contains(args[1], "/")
 }
 
+// assumedOrigin completes a URL that is only a path.
+const assumedOrigin = "http://localhost"
+
 // Describe returns the request. Its errors name the flags of the commands.
 func (f *Fields) Describe(method, url string) (*match.Description, error) {
-	if strings.HasPrefix(url, "/") {
-		url = "http://localhost" + url
+	isPath := strings.HasPrefix(url, "/")
+	if isPath {
+		url = assumedOrigin + url
 	} else if !strings.Contains(url, "://") {
 		url = "http://" + url
 	}
@@ -35,7 +39,7 @@ func (f *Fields) Describe(method, url string) (*match.Description, error) {
 	}
 	request := &match.Description{
 		Method: strings.ToUpper(method), URL: url, Header: http.Header{}, Claims: f.claims(), Metadata: map[string]any{},
-		ClientAddress: f.ClientAddress, MTLSIdentity: f.MTLSIdentity,
+		ClientAddress: f.ClientAddress, MTLSIdentity: f.MTLSIdentity, IsHostAssumed: isPath,
 	}
 	for _, text := range f.Header {
 		name, value, ok := strings.Cut(text, ":")

@@ -16,7 +16,11 @@ import (
 // UncheckedFor returns the lists and policies that depend on something which the description of a request leaves out.
 func UncheckedFor(domain *policy.Domain, request *match.Description) (sentences []string) {
 	var e evaluator.Evaluation
-	e.Request.Describe(request)
+	given := *request
+	if given.IsHostAssumed {
+		given.URL = strings.TrimPrefix(given.URL, assumedOrigin)
+	}
+	e.Request.Describe(&given)
 	if _, err := e.Explain(domain); err != nil {
 		return nil // The look-up itself reports that.
 	}
@@ -41,6 +45,9 @@ func UncheckedFor(domain *policy.Domain, request *match.Description) (sentences 
 		}
 		if a := p.Spec.Lacking(&e.Request); a.IsSet() {
 			add(a, "policy "+p.Endpoint.ID)
+		}
+		if e.Request.Host == "" && p.Spec.HasKey(match.Host) && p.Spec.Mismatch(&e.Request) == "" {
+			add(match.Attribute{Source: match.Host}, "policy "+p.Endpoint.ID)
 		}
 		hasLists := domain.SummarizeOverrides(p).HasAllowlist || domain.SummarizeOverrides(p).HasDenylist
 		lacksAddress := request.ClientAddress == "" && p.Spec.HasKey(match.ClientAddress)

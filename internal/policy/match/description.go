@@ -15,6 +15,8 @@ type Description struct {
 	Method string
 	// URL is an absolute URL, or a path with its query. It is read as it is, so it may be malformed.
 	URL string
+	// IsHostAssumed is true if the host in URL only stands in for one that was not given.
+	IsHostAssumed bool
 	// Header can have names in any case. A host or :authority header takes the place of the host in URL.
 	Header http.Header
 	// Claims is the payload of a verified JWT, as package json decodes it.
