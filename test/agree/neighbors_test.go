@@ -251,6 +251,10 @@ var remedies = []struct {
 			name: fmt.Sprint("buffer", len(n.filters)), kind: "buffer.v3.Buffer", fields: fmt.Sprint("max_request_bytes: ", size), limit: size,
 		})
 	}},
+	{"a larger buffer", regexp.MustCompile(`raise max_request_bytes of (\w+) to (\d+)`), func(_ *street, n *neighborhood, found []string) {
+		f := &n.filters[n.index(found[1])]
+		f.fields, f.limit = strings.Replace(f.fields, fmt.Sprint(f.limit), found[2], 1), must(strconv.Atoi(found[2]))
+	}},
 	{"the throttle last", regexp.MustCompile(`move throttle directly ahead of the router, or of your first cache, signer`), func(_ *street, n *neighborhood, _ []string) {
 		n.filters = slices.DeleteFunc(n.filters, func(f neighbor) bool { return f == throttle })
 		if i := n.index(signer.name); i >= 0 {
@@ -338,7 +342,7 @@ func (s *street) compare(t *testing.T, before, after map[string]record) map[*nei
 }
 
 // allowedDifferences has the names in each row of the reference's list, by the beginning of the row.
-type allowedDifferences struct{ responseHeaders, requestHeaders, metadata, clusters []string }
+type allowedDifferences struct{ responseHeaders, requestHeaders, metadata, clusters, logFields []string }
 
 func readAllowed(t *testing.T) (a allowedDifferences) {
 	_, table, _ := strings.Cut(kit.Read(t, filepath.Join(kit.Root(t), "docs/reference/generate.md")), "| where | what may differ |\n|---|---|\n")
@@ -347,7 +351,7 @@ func readAllowed(t *testing.T) (a allowedDifferences) {
 		cells := strings.Split(row, " | ")
 		names := map[string]*[]string{
 			"| a response": &a.responseHeaders, "| a request": &a.requestHeaders, "| dynamic metadata": &a.metadata,
-			"| a cluster that a client chooses": &a.clusters,
+			"| a cluster that a client chooses": &a.clusters, "| the log of a rejected body": &a.logFields,
 		}[cells[0]]
 		if names == nil {
 			t.Fatalf("the reference allows a difference that this test does not know: %s", row)
@@ -367,6 +371,10 @@ func (a allowedDifferences) has(name string, v visit, before, after record) bool
 	switch {
 	case namesOurCluster && side != "backend" && !strings.HasPrefix(before["log details"], "via_upstream"):
 		return name != "response status" || after[name] == "503"
+	case name == "log details": // It ends with the upstream cluster.
+		isRejectedBody := v.isForbidden && before["backend request"] == ""
+		withoutCluster := before[name][:strings.LastIndex(before[name], " ")+1]
+		return isRejectedBody && after[name] == withoutCluster && slices.Contains(a.logFields, "upstream_cluster")
 	case side == "response":
 		return slices.Contains(a.responseHeaders, header) && after[name] != "" && !isOtherDenial
 	case side == "metadata":

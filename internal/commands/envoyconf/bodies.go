@@ -116,7 +116,7 @@ func (c Chain) bodyHarms() (harms []Harm) {
 			for _, cluster := range route.clusters() {
 				filters = append(slices.Clip(filters), upstream[cluster]...)
 			}
-			for _, h := range slices.Concat(liftedOn(v, route, filters), overtakenOn(v, route, c.Filters)) {
+			for _, h := range slices.Concat(liftedOn(v, route, filters), inflatedOn(v, route, c.Filters), overtakenOn(v, route, c.Filters)) {
 				if routes[h] == nil {
 					harms = append(harms, h)
 				}
@@ -201,6 +201,37 @@ func liftedOn(v *virtualHost, route *matcher, filters []*Filter) (harms []Harm) 
 			"move the filter "+decompressor.Name+" ahead of "+next.Name))
 	}
 	return harms
+}
+
+// inflatedOn finds a size limit that a stage extends to the decompressed body. Envoy has one limit for a request, which
+// each filter sets when it gets the headers. So while a stage pauses those, no later filter can raise it.
+func inflatedOn(v *virtualHost, route *matcher, filters []*Filter) []Harm {
+	var (
+		last                 *Filter // that has set the limit
+		limit                uint64
+		isInflated, isPaused bool
+	)
+	for _, f := range filters {
+		onRoute, isOn := v.settings(route, f)
+		if !isOn || f.isGenerated {
+			isPaused = isPaused || isOn && f.isStage && last != nil
+			continue
+		}
+		switch h := holdOf(f.own, onRoute); {
+		case h == nil || h.limit == 0:
+			isInflated = isInflated || !isPaused && last != nil && decompressesRequests(f.own)
+		case isInflated && isPaused && h.limit > limit:
+			return []Harm{{
+				Problem: fmt.Sprintf("while the limits pause a request, the %d bytes of the filter %s also bound its body after "+
+					"decompression, so a body that %s accepts can get 413", limit, last.Name, f.Name),
+				Remedy:    fmt.Sprintf("raise max_request_bytes of %s to %d%s", last.Name, h.limit, afterBodyRemedy),
+				Certainty: Suspected,
+			}}
+		default:
+			last, limit, isInflated, isPaused = f, h.limit, false, false
+		}
+	}
+	return nil
 }
 
 // floodedTranscoder describes a transcoder behind a stage. Without a size limit, it rejects a body only if it gets

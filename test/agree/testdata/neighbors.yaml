@@ -72,10 +72,15 @@ static_resources:
     connect_timeout: 60s
     circuit_breakers: {thresholds: [{max_retries: 1000}]}
     load_assignment: {cluster_name: {{$name}}, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {{$address}} }}}]}]}
-    {{- if ne $name "backend"}}
     typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": $TYPE.upstreams.http.v3.HttpProtocolOptions
+        {{- if eq $name "backend"}}
+        # With a decompressor ahead of a bandwidth_limit, Envoy can send a body twice. On a connection that all listeners
+        # share, the second copy would spoil the next request of another one.
+        common_http_protocol_options: {max_requests_per_connection: 1}
+        explicit_http_config: {http_protocol_options: {}}
+        {{- else}}
         explicit_http_config: {http2_protocol_options: {}}
-    {{- end}}
+        {{- end}}
   {{- end}}
