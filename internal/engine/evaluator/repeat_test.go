@@ -102,6 +102,22 @@ func TestRepeat_FreesNoSlotOfTheFallbackLimiterForARequestThatRedisHasAllowed(t 
 	}
 }
 
+func TestRepeat_EndOfAnotherReplicaFreesTheNewestSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, "match: {}, running: {limit: 2, for_at_most: 1h}")
+		r, foreign := f[0], f[1].start(1)
+		r.start(1)
+		time.Sleep(40 * time.Minute)
+		r.start(1)
+		r.end("status=200", foreign...)
+		r.start(1)
+		r.denies(0)
+		time.Sleep(21 * time.Minute) // The oldest slot is still there, and expires.
+		r.start(1)
+		r.denies(0)
+	})
+}
+
 func (r replica) needsRepeat(receipt string) bool {
 	return mustEvaluate(r.t, r.ev, r.set, call("ratelimit.receipt="+receipt+" status=200")).NeedsRepeat
 }

@@ -3,6 +3,7 @@ package evaluator
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -97,4 +98,15 @@ func TestUnsent_KeyThatFailsOpenIsCountedByClient(t *testing.T) {
 			t.Errorf("%q: got %+v, want allowed: %v", c.client, e.Decision, c.isAllowed)
 		}
 	}
+}
+
+func TestUnsent_EndFreesTheSlotThatTheReplicaHoldsForAClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReplica(t, nil, "match: {}, per: {k: {header: x-new}}, running: {limit: 1, for_at_most: 1h}")
+		for range 3 {
+			running := r.start(1)
+			r.denies(0)
+			r.end("status=200", running...)
+		}
+	})
 }
