@@ -41,6 +41,7 @@ type stack struct {
 	service  *lab.Service
 	redis    *labtest.Server
 	issuer   *standin.Issuer
+	anew     func() *stack // starts another one like it
 }
 
 // must is for steps of the set-up that fail only on a broken machine.
@@ -77,7 +78,7 @@ func (o setup) start(t *testing.T, policies string) *stack {
 	s := &stack{
 		client: client{t: t, addr: addrs[0]}, edge: client{t: t, addr: addrs[1], tls: labtest.ClientConfig(t, certificates)},
 		policies: kit.TempFile(t, "policies.yaml", policies), redis: kit.Redis(t),
-		issuer: kit.Issuer(t, dir),
+		issuer: kit.Issuer(t, dir), anew: func() *stack { return o.start(t, policies) },
 	}
 	s.service = kit.Service(t, kit.Address(t), s.policies, s.redis, o.serve...)
 	cas := must(os.ReadFile(certificates.CAFile))
@@ -238,7 +239,7 @@ func selfSigned(template *x509.Certificate) tls.Certificate {
 
 // client sends requests byte for byte, which kit.Client cannot, and each on a new connection.
 type client struct {
-	t    *testing.T
+	t    testing.TB
 	addr string
 	tls  *tls.Config
 }

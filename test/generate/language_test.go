@@ -19,16 +19,6 @@ import (
 
 const failOpen = ", fail_mode: fail_open"
 
-// inEveryState runs check with everything up, then without Redis, and then without the service. Each of the three
-// counts for itself, so a policy that fails open starts anew each time.
-func inEveryState(s *stack, check func(hasService bool)) {
-	check(true)
-	s.redis.Kill()
-	check(true)
-	s.killService()
-	check(false)
-}
-
 // statuses is like want, but compares only the statuses.
 func (c client) statuses(want, request string, headers ...string) (last reply) {
 	c.t.Helper()
@@ -167,7 +157,7 @@ func TestKeysGiveTheSameBucketsInEveryState(t *testing.T) {
 	inEveryState(s, func(hasService bool) {
 		for _, c := range cases {
 			if got := fmt.Sprint(send(c.first), send(c.first), send(c.second), send(c.second)); got != "200 429 200 429" {
-				t.Errorf("%s, with the service %v: two clients get %s", c.key, hasService, got)
+				s.t.Errorf("%s, with the service %v: two clients get %s", c.key, hasService, got)
 			}
 			allowed := 0
 			for _, text := range c.spellings {
@@ -177,7 +167,7 @@ func TestKeysGiveTheSameBucketsInEveryState(t *testing.T) {
 			}
 			// Envoy cannot normalize, so all odd spellings from one address share one more bucket.
 			if allowed > 1 || allowed > 0 && hasService {
-				t.Errorf("%s, with the service %v: %d other spellings pass", c.key, hasService, allowed)
+				s.t.Errorf("%s, with the service %v: %d other spellings pass", c.key, hasService, allowed)
 			}
 		}
 	})

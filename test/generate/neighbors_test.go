@@ -45,10 +45,10 @@ func TestOtherFiltersSeeNoNotesAndCannotRemoveThem(t *testing.T) {
 				"x-forwarded-proto x-request-id"
 			saw := strings.Replace(r.header.Get("X-Saw"), "x-envoy-external-address", "x-envoy-internal", 1)
 			if saw != sent {
-				t.Errorf("%s: another filter sees the headers\n%s, want\n%s", path, saw, sent)
+				s.t.Errorf("%s: another filter sees the headers\n%s, want\n%s", path, saw, sent)
 			}
 			if got := r.header.Get("X-Got"); strings.Contains(got, "Ratelimit") {
-				t.Errorf("%s: the backend gets %s", path, got)
+				s.t.Errorf("%s: the backend gets %s", path, got)
 			}
 		}
 		s.statuses("429", "/token", "authorization: Bearer a")

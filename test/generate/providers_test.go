@@ -37,7 +37,7 @@ func (s *site) lint(name string) (said string, passes bool) {
 	return out + errs, err == nil
 }
 
-func wantText(t *testing.T, what, got, want string) {
+func wantText(t testing.TB, what, got, want string) {
 	t.Helper()
 	if !strings.Contains(got, want) {
 		t.Errorf("%s lacks %q:\n%s", what, want, got)
