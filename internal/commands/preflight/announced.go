@@ -49,6 +49,23 @@ func (s *survey) askAtOwnAddresses(ctx context.Context, listed []*server) (nodes
 	return nodes, aliases
 }
 
+// askSentinels asks the Sentinels in --redis, and those that they announce. The answers at a name with several IP
+// addresses can come from several Sentinels, so they do not replace those at an announced address.
+func (s *survey) askSentinels(ctx context.Context) []*server {
+	all := s.find(ctx, nil, s.url.Addresses, s.askSentinel)
+	var accepting []string
+	for _, w := range up(all) {
+		if w.myID != "" { // Without it, splitAliases could not merge the two.
+			w.id, accepting = s.locate(ctx, w.address).id, append(accepting, w.loggedInAt)
+		}
+	}
+	for range 2 { // The first answer names all Sentinels, unless some of them are ill.
+		all = s.find(ctx, all, announced(all, (*server).otherSentinels), s.askSentinel)
+	}
+	// A certificate may be only for the name.
+	return slices.DeleteFunc(all, func(w *server) bool { return w.err != "" && !w.isListed && slices.Contains(accepting, w.id) })
+}
+
 // tryAnnounced connects to each master of a Cluster that has answered at another address than it announces. The
 // service uses the addresses in --redis only to find the masters.
 func (s *survey) tryAnnounced(ctx context.Context, d *deployment) {

@@ -180,8 +180,8 @@ var accessChecks = []check{
 	{
 		id: "default-user", setups: everySetup,
 		remedy: "first give a login to each client that CLIENT LIST shows with user=default, such as the service, Redis " +
-			"replicas and Sentinels. Then ACL SETUSER default off, or requirepass. On Sentinels too: whoever is let in " +
-			"there can name another master",
+			"replicas and Sentinels. Then ACL SETUSER default off, or requirepass, and the same in the configuration " +
+			"files. On Sentinels too: whoever is let in there can name another master. See " + aclDocs,
 		run: func(d *deployment, f *findings) {
 			for _, s := range up(d.servers()) {
 				if s.open {

@@ -42,7 +42,7 @@ var clusterChecks = []check{
 	{
 		id: "views", setups: clusterOnly,
 		remedy: "wait for a failover or a migration to end. Otherwise look for a network partition, or for nodes that were " +
-			"left behind (CLUSTER FORGET)",
+			"left behind without slots (CLUSTER FORGET)",
 		run: func(d *deployment, f *findings) {
 			asked := f.answered(d.nodes, "CLUSTER NODES", "CLUSTER INFO")
 			if n := len(tally(asked, (*server).slotOwners)); n > 1 {

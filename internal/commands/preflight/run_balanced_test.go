@@ -3,6 +3,8 @@ package preflight_test
 import (
 	"io"
 	"net"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -69,4 +71,20 @@ func TestRun_JudgesSentinelsOrTheirMasterBehindOneAddress(t *testing.T) {
 	wantSameBehindABalancer(t, cfg, set.Sentinels(), "sentinel://", "/mymaster")
 	cfg.URL = "redis://" + set.Node("redis-0").Addr()
 	wantSameBehindABalancer(t, cfg, set.Data(), "redis://", "")
+}
+
+// Each connection to such a name can reach another Sentinel, so only a Sentinel's own address tells which one is open.
+func TestRun_AsksASentinelBehindANameAtItsOwnAddress(t *testing.T) {
+	before := net.DefaultResolver
+	net.DefaultResolver = labtest.Names(0, "127.0.0.9", "127.0.0.1")
+	t.Cleanup(func() { net.DefaultResolver = before })
+	set := labtest.NewSentinel(t, lab.Config{Secrets: lab.NewSecrets(), DownAfter: testTimeout})
+	open := set.Sentinels()[0]
+	kit.Check(t, open.Client().Do(t.Context(), "acl", "setuser", "default", "on", "nopass").Err())
+	cfg := patient("sentinel://sentinels.test.:" + kit.Port(open.Addr()) + "/mymaster")
+	cfg.Data, cfg.Sentinels = access(set.ServiceLogin()), access(set.SentinelLogin())
+	got := printed(t, run(t, cfg))
+	if !regexp.MustCompile(`WARN +default-user .*`+open.Addr()).MatchString(got) || !strings.Contains(got, "2 of 3 Sentinels") {
+		t.Error(got)
+	}
 }
