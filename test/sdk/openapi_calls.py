@@ -30,9 +30,9 @@ chat = client.CheckRequest(
     request=client.HTTPRequest(
         method="POST",
         url="https://api.example.com/chat",
-        headers={"x-tenant": client.HTTPRequestHeadersValue("acme"), "accept": client.HTTPRequestHeadersValue(["a", "b"])},
+        headers={"x-tenant": "acme", "accept": ["a", "b"]},
         claims={"plan": "pro"},
-        metadata={"auth:trusted": client.HTTPRequestMetadataValue(True), "auth:level": client.HTTPRequestMetadataValue(2)},
+        metadata={"auth:trusted": True, "auth:level": 2, "auth:roles": ["a"]},
         client_address="192.0.2.1",
     ),
 )
