@@ -193,6 +193,12 @@ func TestResult_FollowsFlagsDetailsAndUpstream(t *testing.T) {
 			t.Errorf("%s: got %d, want %d", fields, got[0].Result, want)
 		}
 	}
+	const preflight = `[2026-01-04T10:21:26.480Z] "OPTIONS /api HTTP/1.1" 200 - 0 0 0 - "192.0.2.1" "-" "id" "a.test" `
+	for upstream, want := range map[string]Result{`"-"`: Unrouted, `"10.0.0.1:80"`: Served} {
+		if got, _ := readAll(t, Config{}, preflight+upstream+"\n"); got[0].Result != want {
+			t.Errorf("a preflight with the upstream host %s: got %d, want %d", upstream, got[0].Result, want)
+		}
+	}
 	if got, _ := readAll(t, Config{}, jsonLine(`"status":401`)); got[0].Result != Served {
 		t.Errorf("a log without upstream hosts: got %d, want Served", got[0].Result)
 	}

@@ -34,7 +34,7 @@ func (p *parser) setResult(e *entry) {
 		return
 	}
 	showsLimits := flags.logged || r.Details != ""
-	e.resultWithoutUpstream = localResult(r.Status, showsLimits)
+	e.resultWithoutUpstream = localResult(r.Method, r.Status, showsLimits)
 	if r.Status == 429 && !showsLimits {
 		r.Result, r.IsResultAssumed = Limited, true
 	}
@@ -70,7 +70,7 @@ func hasFlag(flags []byte, names ...string) bool {
 
 // localResult goes by the status of a request for which Envoy has selected no upstream host. ShowsLimits is true if the
 // line would have named a rate limit as the cause.
-func localResult(status int, showsLimits bool) Result {
+func localResult(method string, status int, showsLimits bool) Result {
 	switch {
 	case (status == 402 || status == 429) && !showsLimits:
 		return Limited
@@ -78,7 +78,7 @@ func localResult(status int, showsLimits bool) Result {
 		return Rejected
 	case status == 0 || status == 408 || status >= 500:
 		return Unreached
-	case status >= 300:
+	case status >= 300, method == "OPTIONS": // The cors filter answers preflights, and no cache does.
 		return Unrouted
 	}
 	return Served // A cache may have answered, behind the limits.
