@@ -225,6 +225,12 @@ func (s *street) mend(t *testing.T, n *neighborhood) string {
 	return ""
 }
 
+func (n *neighborhood) addBuffer(at, size int) {
+	n.filters = slices.Insert(n.filters, at, neighbor{
+		name: fmt.Sprint("buffer", len(n.filters)), kind: "buffer.v3.Buffer", fields: fmt.Sprint("max_request_bytes: ", size), limit: size,
+	})
+}
+
 // remedies have what a user does who reads a text in a warning.
 var remedies = []struct {
 	name  string
@@ -247,13 +253,10 @@ var remedies = []struct {
 		if err != nil {
 			size = bufferSize
 		}
-		n.filters = slices.Insert(n.filters, n.index(found[2]), neighbor{
-			name: fmt.Sprint("buffer", len(n.filters)), kind: "buffer.v3.Buffer", fields: fmt.Sprint("max_request_bytes: ", size), limit: size,
-		})
+		n.addBuffer(n.index(found[2]), size)
 	}},
-	{"a larger buffer", regexp.MustCompile(`raise max_request_bytes of (\w+) to (\d+)`), func(_ *street, n *neighborhood, found []string) {
-		f := &n.filters[n.index(found[1])]
-		f.fields, f.limit = strings.Replace(f.fields, fmt.Sprint(f.limit), found[2], 1), must(strconv.Atoi(found[2]))
+	{"a second buffer", regexp.MustCompile(`another buffer filter, with max_request_bytes of (\d+), directly behind (\w+)`), func(_ *street, n *neighborhood, found []string) {
+		n.addBuffer(n.index(found[2])+1, must(strconv.Atoi(found[1])))
 	}},
 	{"the throttle last", regexp.MustCompile(`move throttle directly ahead of the router, or of your first cache, signer`), func(_ *street, n *neighborhood, _ []string) {
 		n.filters = slices.DeleteFunc(n.filters, func(f neighbor) bool { return f == throttle })

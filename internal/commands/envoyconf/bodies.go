@@ -116,7 +116,8 @@ func (c Chain) bodyHarms() (harms []Harm) {
 			for _, cluster := range route.clusters() {
 				filters = append(slices.Clip(filters), upstream[cluster]...)
 			}
-			for _, h := range slices.Concat(liftedOn(v, route, filters), inflatedOn(v, route, c.Filters), overtakenOn(v, route, c.Filters)) {
+			lifted := liftedOn(v, route, filters)
+			for _, h := range slices.Concat(lifted, inflatedOn(v, route, c.Filters), overtakenOn(v, route, c.Filters)) {
 				if routes[h] == nil {
 					harms = append(harms, h)
 				}
@@ -183,7 +184,7 @@ func liftedOn(v *virtualHost, route *matcher, filters []*Filter) (harms []Harm) 
 			case isBehind && limitAhead == 0 && config.Kind == "grpc_json_transcoder":
 				harms = append(harms, floodedTranscoder(f, cmp.Or(onRoute, config.Fields))...)
 			case h == nil:
-				isPaused = isPaused || f.Is("ext_authz", "ext_proc", "ratelimit")
+				isPaused = isPaused || f.makesACall()
 			case !isBehind && isAlwaysRun && h.limit > 0:
 				limitAhead = min(h.limit, cmp.Or(limitAhead, h.limit))
 			case isBehind && (limitAhead == 0 || 0 < h.limit && h.limit < limitAhead):
@@ -207,9 +208,10 @@ func liftedOn(v *virtualHost, route *matcher, filters []*Filter) (harms []Harm) 
 // each filter sets when it gets the headers. So while a stage pauses those, no later filter can raise it.
 func inflatedOn(v *virtualHost, route *matcher, filters []*Filter) []Harm {
 	var (
-		last                 *Filter // that has set the limit
-		limit                uint64
-		isInflated, isPaused bool
+		// last has set the limit, and decompressor is behind it.
+		last, decompressor *Filter
+		limit              uint64
+		isPaused           bool
 	)
 	for _, f := range filters {
 		onRoute, isOn := v.settings(route, f)
@@ -218,21 +220,28 @@ func inflatedOn(v *virtualHost, route *matcher, filters []*Filter) []Harm {
 			continue
 		}
 		switch h := holdOf(f.own, onRoute); {
+		case h == nil && decompressor != nil && f.makesACall(): // It has the same effect without any stage.
+			last, decompressor, isPaused = nil, nil, false
 		case h == nil || h.limit == 0:
-			isInflated = isInflated || !isPaused && last != nil && decompressesRequests(f.own)
-		case isInflated && isPaused && h.limit > limit:
+			if last != nil && !isPaused && decompressesRequests(f.own) {
+				decompressor = f
+			}
+		case decompressor != nil && isPaused && h.limit > limit:
 			return []Harm{{
 				Problem: fmt.Sprintf("while the limits pause a request, the %d bytes of the filter %s also bound its body after "+
 					"decompression, so a body that %s accepts can get 413", limit, last.Name, f.Name),
-				Remedy:    fmt.Sprintf("raise max_request_bytes of %s to %d%s", last.Name, h.limit, afterBodyRemedy),
+				Remedy: fmt.Sprintf("put another buffer filter, with max_request_bytes of %d, directly behind %s%s",
+					h.limit, decompressor.Name, afterBodyRemedy),
 				Certainty: Suspected,
 			}}
 		default:
-			last, limit, isInflated, isPaused = f, h.limit, false, false
+			last, limit, decompressor, isPaused = f, h.limit, nil, false
 		}
 	}
 	return nil
 }
+
+func (f *Filter) makesACall() bool { return f.Is("ext_authz", "ext_proc", "ratelimit") }
 
 // floodedTranscoder describes a transcoder behind a stage. Without a size limit, it rejects a body only if it gets
 // more than Envoy's buffer holds at a time.

@@ -41,6 +41,7 @@ func TestRun_WarnsOfASideEffectOnlyIfTheFileShowsIt(t *testing.T) {
 		"a header that is overwritten early": {late, "", "request_mirror_policies: [{cluster_header: x}],", `early_header_mutation_extensions: [{typed_config: {"@type": a.B, mutations: [{remove: x}]}}],`, "pass"},
 		"a decompressor":                     {early, buffer("4096") + jwt + filter("decompressor.v3.Decompressor", ""), "", "", "warn"},
 		"inflated for a larger buffer":       {early, buffer("2000") + filter("decompressor.v3.Decompressor", "") + jwt + buffer("4096"), "", "", "pass"},
+		"inflated behind another call":       {early, buffer("2000") + filter("decompressor.v3.Decompressor", "") + filter("ext_authz.v3.ExtAuthz", "") + buffer("4096"), "", "", ""},
 		"inflated for the same size":         {early, buffer("4096") + filter("decompressor.v3.Decompressor", "") + jwt + buffer("4096"), "", "", ""},
 		"Lua reads a request":                {early, lua("function envoy_on_request(h) h:body() end"), "", "", "pass"},
 		"Lua reads a response":               {early, lua("function envoy_on_request(h) end function envoy_on_response(h) h:body() end"), "", "", ""},
