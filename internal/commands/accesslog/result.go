@@ -12,8 +12,8 @@ var (
 	rejections = []string{
 		"ext_authz_", "jwt_authn_access_denied", "rbac_access_denied", "oauth.", "csrf_origin_mismatch", "lua_response",
 		// These are those of api_key_auth, whose older versions misspell one.
-		"missing_api_key", "unknown_api_key", "unkonwn_api_key", "client_not_allowed", "missing_key_sources",
-		"missing_credentials",
+		"missing_api_key", "unknown_api_key", "client_not_allowed", "missing_key_sources", "missing_credentials",
+		"unkonwn_api_key", //nolint:misspell // Envoy's spelling
 	}
 	// answersWithoutLimits are given without a route to a backend, or ahead of all limits.
 	answersWithoutLimits = []string{

@@ -25,8 +25,8 @@ func (d *deployment) announcedAddress(n *server) string {
 	return n.ownAddress
 }
 
-// askAtOwnAddresses asks each listed node of a Cluster again at the address that it announces, because a load balancer or
-// a name can lead each connection to another node. A node keeps its listed address if it does not answer at the
+// askAtOwnAddresses asks each listed node of a Cluster again at the address that it announces, because a load balancer
+// or a name can lead each connection to another node. A node keeps its listed address if it does not answer at the
 // other, or if both stand for the same single IP address and port.
 func (s *survey) askAtOwnAddresses(ctx context.Context, listed []*server) (nodes, aliases []*server) {
 	var addresses []string
@@ -62,8 +62,9 @@ func (s *survey) askSentinels(ctx context.Context) []*server {
 	for range 2 { // The first answer names all Sentinels, unless some of them are ill.
 		all = s.find(ctx, all, announced(all, (*server).otherSentinels), s.askSentinel)
 	}
-	// A certificate may be only for the name.
-	return slices.DeleteFunc(all, func(w *server) bool { return w.err != "" && !w.isListed && slices.Contains(accepting, w.id) })
+	return slices.DeleteFunc(all, func(w *server) bool { // Its certificate may be only for the name.
+		return w.err != "" && !w.isListed && slices.Contains(accepting, w.id)
+	})
 }
 
 // tryAnnounced connects to each master of a Cluster that has answered at another address than it announces. The

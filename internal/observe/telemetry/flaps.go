@@ -17,8 +17,9 @@ const (
 	flapMemory = flapAvoidance + 15*time.Second
 )
 
-// Flaps notices that the circuit breaker of a Redis server keeps opening. Each server counts separately, so that neither
-// a failover nor one failure of all masters of a Cluster is a flap. The zero value is ready, and safe for concurrent use.
+// Flaps notices that the circuit breaker of a Redis server keeps opening. Each server counts separately, so that
+// neither a failover nor one failure of all masters of a Cluster is a flap. The zero value is ready, and safe for
+// concurrent use.
 type Flaps struct {
 	mu       sync.Mutex
 	openings []opening // within flapWindow

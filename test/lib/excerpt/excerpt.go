@@ -89,10 +89,11 @@ var (
 	IstioUnbuffered  = block(istio, "yaml", "HTTP_ROUTE", "name: unbuffered")
 	GatewaySizeLimit = block(gateway, "yaml", "requestBuffer: {limit: 4Ki}", "name: orders")
 
-	StartingEnvoy = block("docs/getting-started.md", "yaml", "http_filters:", "route_config:", "port_value: 10000", "port_value: 8080")
-	JWTFilter     = block(envoyBlocks, "yaml", "jwt_authn", "jwks.json")
-	CORSFilter    = block(envoyBlocks, "yaml", "cors.v3.Cors}")
-	CORSPolicy    = block(envoyBlocks, "yaml", "https://app.example", "allow_headers: ")
+	StartingEnvoy = block("docs/getting-started.md", "yaml",
+		"http_filters:", "route_config:", "port_value: 10000", "port_value: 8080")
+	JWTFilter  = block(envoyBlocks, "yaml", "jwt_authn", "jwks.json")
+	CORSFilter = block(envoyBlocks, "yaml", "cors.v3.Cors}")
+	CORSPolicy = block(envoyBlocks, "yaml", "https://app.example", "allow_headers: ")
 
 	MCPFilter     = block("docs/guides/mcp.md", "yaml", "traffic_mode")
 	MCPHost       = block("docs/guides/mcp.md", "yaml", "domains:")
