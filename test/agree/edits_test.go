@@ -19,6 +19,9 @@ var pairCount = flag.Uint64("pairs", 8, "the number of pairs of policy sets, eac
 // pairsInOneEnvoy have twelve listeners each.
 const pairsInOneEnvoy = 4
 
+// mostPairs bounds the search for an edit whose order matters. The first eight pairs of a new seed can lack one.
+const mostPairs = 120
+
 // version is one policy set of a pair, as the service has it. Its requests are counted twice, in two domains.
 type version struct {
 	// settled has a proxy that was generated for this version.
@@ -42,6 +45,7 @@ func TestEdits(t *testing.T) {
 		t.Skip("needs Envoy and Redis")
 	}
 	total := tally{}
+	showsNothing := func() bool { return *pairCount >= 8 && total[otherOrderHarms] == 0 }
 	for first, end := *firstSeed, *firstSeed+*pairCount; first < end; first += pairsInOneEnvoy {
 		t.Run(fmt.Sprint(first), func(t *testing.T) {
 			s := newStack(t, total)
@@ -59,8 +63,11 @@ func TestEdits(t *testing.T) {
 				p.judge(t, p.b, p.a)
 			}
 		})
+		if first+pairsInOneEnvoy >= end && showsNothing() && end-*firstSeed < mostPairs {
+			end = first + 2*pairsInOneEnvoy
+		}
 	}
-	if total.log(t); *pairCount >= 8 && total[otherOrderHarms] == 0 {
+	if total.log(t); showsNothing() {
 		t.Error("no other order would have done harm, so the test shows nothing")
 	}
 }
