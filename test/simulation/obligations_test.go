@@ -125,7 +125,8 @@ func (l *ledger) checkQuotaWait(r record, enforced []*account) {
 // checkWait checks that a client who waits as it was told finds room.
 func (a *account) checkWait(r record) {
 	reserved, until := a.reservedBeside(r), r.Answered+r.RetryAfter
-	if a.isBrief(r) && a.mayBeSplit(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByCache(r, until) || a.mayBeInBlockedFlood(r) {
+	if a.isBrief(r) && (a.mayBeSplit(r) || a.isBesideBriefCharge(r)) || a.mayDenyBriefly(r) ||
+		a.mayBeSkippedByCache(r, until) || a.mayBeInBlockedFlood(r) {
 		return
 	}
 	// A token bucket has refilled for the reserved tokens too, and the wait assumes that they come back.
@@ -137,6 +138,14 @@ func (a *account) checkWait(r record) {
 	if a.isUsedUp(read, until) && !a.isEditedIn(span{0, until}) {
 		a.reportAnswer("short-wait", r, "was told by %s to wait %v, and %s has no room then", r.Policy, r.RetryAfter, a.ID)
 	}
+}
+
+// isBesideBriefCharge tells whether the replica of r may have had to refund a request that another master has denied.
+func (a *account) isBesideBriefCharge(r record) bool {
+	return a.grants(waitBesideBriefCharge) && slices.ContainsFunc(a.records, func(o record) bool {
+		pending := span{o.At, a.caughtUp(o.Replica, o.Answered)}
+		return o.Replica == r.Replica && o.Answer == world.Denied && !o.Degraded && a.mayBeSplit(o) && pending.overlaps(r.check())
+	})
 }
 
 // mayBeInBlockedFlood tells whether a cached block can have answered r, whose cost varies, without its bucket.
