@@ -40,6 +40,12 @@ func (s scenario) covers(p policy, q world.Request) bool {
 	return s.matches(p, q) && q.Path != exemptPath && !isReplaced && !isAllowlisted
 }
 
+// isQuota tells whether a policy that covers a request is an alternative to other quotas. It is not if a policy that
+// replaces it matches too, which happens only if the request has several readings.
+func (s scenario) isQuota(p policy, q world.Request) bool {
+	return p.Quota && !slices.ContainsFunc(s.Policies, func(o policy) bool { return o.Replaces == p.ID && s.matches(o, q) })
+}
+
 func (s scenario) failsOpen(p policy, q world.Request) bool {
 	return p.FailsOpen != s.isEdited(p, q, func(e edit) bool { return e.FlipsFailMode })
 }

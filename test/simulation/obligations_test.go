@@ -112,10 +112,10 @@ func (a *account) earliestBlock(b *book, r record) time.Duration {
 // checkQuotaWait checks that one of the quotas has room after the wait.
 func (l *ledger) checkQuotaWait(r record, enforced []*account) {
 	until := r.Answered + r.RetryAfter
-	if !r.Degraded && l.denier(r).Quota && denies(enforced, func(a *account) bool {
+	if !r.Degraded && l.denier(r).Quota && denies(r, enforced, func(a *account) bool {
 		read := r
 		read.At = a.cachedSince(r)
-		return a.Quota && a.Cost == plain && !a.isTroubled(r.Replica, span{r.At - time.Second, r.Answered}) &&
+		return a.isQuota(a.whole, r.Request) && a.Cost == plain && !a.isTroubled(r.Replica, span{r.At - time.Second, r.Answered}) &&
 			a.isUsedUp(read, until) && !a.isEditedIn(span{0, until})
 	}) {
 		l.reportAnswer("short-wait", r, "was told to wait %v, and no quota has room then", r.RetryAfter)
