@@ -125,8 +125,7 @@ func (l *ledger) checkQuotaWait(r record, enforced []*account) {
 // checkWait checks that a client who waits as it was told finds room.
 func (a *account) checkWait(r record) {
 	reserved, until := a.reservedBeside(r), r.Answered+r.RetryAfter
-	if a.isBrief(r) && (a.mayBeSplit(r) || a.isBesideBriefCharge(r)) || a.mayDenyBriefly(r) ||
-		a.mayBeSkippedByCache(r, until) || a.mayBeInBlockedFlood(r) {
+	if a.mayWaitForRefund(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByCache(r, until) || a.mayBeInBlockedFlood(r) {
 		return
 	}
 	// A token bucket has refilled for the reserved tokens too, and the wait assumes that they come back.
@@ -140,12 +139,27 @@ func (a *account) checkWait(r record) {
 	}
 }
 
-// isBesideBriefCharge tells whether the replica of r may have had to refund a request that another master has denied.
-func (a *account) isBesideBriefCharge(r record) bool {
-	return a.grants(waitBesideBriefCharge) && slices.ContainsFunc(a.records, func(o record) bool {
+// briefChargesBeside returns what the replica of r may have had to refund for requests that another master has denied.
+func (a *account) briefChargesBeside(r record) (tokens float64) {
+	for _, o := range a.records {
 		pending := span{o.At, a.caughtUp(o.Replica, o.Answered)}
-		return o.Replica == r.Replica && o.Answer == world.Denied && !o.Degraded && a.mayBeSplit(o) && pending.overlaps(r.check())
-	})
+		isRefunded := o.index != r.index && o.Answer == world.Denied && !o.Degraded && a.mayBeSplit(o)
+		if isRefunded && o.Replica == r.Replica && pending.overlaps(r.check()) {
+			tokens += a.need(o)
+		}
+	}
+	return tokens
+}
+
+// mayWaitForRefund tells whether this policy can have denied r briefly, because tokens were about to come back.
+func (a *account) mayWaitForRefund(r record) bool {
+	refunds := a.briefChargesBeside(r)
+	if a.isBrief(r) {
+		return a.mayBeSplit(r) || refunds > 0 && a.grants(waitBesideBriefCharge)
+	}
+	_, most := a.mostBeside(a.redis.tokens, r, r.check())
+	mayBeEnough := a.whole.Second.Limit > 0 || a.leastBeside(r)-refunds <= most+rounding
+	return r.Policy != a.ID && refunds > 0 && mayBeEnough && a.grants(otherWaitBesideBriefCharge)
 }
 
 // mayBeInBlockedFlood tells whether a cached block can have answered r, whose cost varies, without its bucket.
