@@ -8,6 +8,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/engine/receipt"
 	"github.com/honestlimit/ratelimit/pkg/failure"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 // A release that waits in a replica without Redis keeps its client out of the other replicas too. Redis can get a
@@ -45,7 +46,9 @@ func (e *Evaluation) onlyReleases() (releaseID, bool) {
 // hasFreedItsSlot tells whether an end has freed a slot of the fallback limiter, and has none to free in Redis.
 func (e *Evaluation) hasFreedItsSlot() bool {
 	mayBeInRedis := func(tx *transaction) bool { return tx.release.holder != receipt.FallbackLimiter }
-	isFreed := func(tx *transaction) bool { return tx.slots != nil && !tx.slots.Unsure }
+	isFreed := func(tx *transaction) bool {
+		return tx.slots != nil && !tx.slots.Unsure && tx.slots.Endpoint.FailMode == limit.FailOpen
+	}
 	return !slices.ContainsFunc(e.transactions.all, mayBeInRedis) && slices.ContainsFunc(e.transactions.all, isFreed)
 }
 

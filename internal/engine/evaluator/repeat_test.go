@@ -149,6 +149,20 @@ func TestRepeat_FindsTheSlotOfASequentialClient(t *testing.T) {
 	})
 }
 
+func TestRepeat_PassesAReplicaThatHasLoadedFailClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const fields = "match: {}, running: {limit: 1, for_at_most: 1h}"
+		f := newFleet(t, fields)
+		edited, err := policy.Parse("p.yaml", []byte("{domain: shop, policies: [{endpoint_id: p, fail_mode: fail_closed, "+fields+"}]}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		f[1].set = edited
+		f.end(f[0].start(1)[0], 1)
+		f[0].start(1)
+	})
+}
+
 func TestRepeat_FreesOneSlotInAllReplicasTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, random := newFleet(t, "match: {}, running: {limit: 2, for_at_most: 1h}"), rand.New(rand.NewPCG(1, 2))
