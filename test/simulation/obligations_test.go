@@ -125,7 +125,7 @@ func (l *ledger) checkQuotaWait(r record, enforced []*account) {
 // checkWait checks that a client who waits as it was told finds room.
 func (a *account) checkWait(r record) {
 	reserved, until := a.reservedBeside(r), r.Answered+r.RetryAfter
-	if a.mayWaitForRefund(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByCache(r, until) || a.mayBeInBlockedFlood(r) {
+	if a.mayDenyUntilRefund(r) || a.mayDenyBriefly(r) || a.mayBeSkippedByCache(r, until) || a.mayBeInBlockedFlood(r) {
 		return
 	}
 	// A token bucket has refilled for the reserved tokens too, and the wait assumes that they come back.
@@ -151,15 +151,18 @@ func (a *account) briefChargesBeside(r record) (tokens float64) {
 	return tokens
 }
 
-// mayWaitForRefund tells whether this policy can have denied r briefly, because tokens were about to come back.
-func (a *account) mayWaitForRefund(r record) bool {
+// mayDenyUntilRefund tells whether this policy can have denied r briefly, because tokens were about to come back.
+// The longer wait of another policy hides that.
+func (a *account) mayDenyUntilRefund(r record) bool {
 	refunds := a.briefChargesBeside(r)
 	if a.isBrief(r) {
 		return a.mayBeSplit(r) || refunds > 0 && a.grants(waitBesideBriefCharge)
 	}
+	if refunds == 0 || r.Policy == a.ID || !a.grants(otherWaitBesideBriefCharge) {
+		return false
+	}
 	_, most := a.mostBeside(a.redis.tokens, r, r.check())
-	mayBeEnough := a.whole.Second.Limit > 0 || a.leastBeside(r)-refunds <= most+rounding
-	return r.Policy != a.ID && refunds > 0 && mayBeEnough && a.grants(otherWaitBesideBriefCharge)
+	return a.whole.Second.Limit > 0 || a.leastBeside(r)-refunds <= most+rounding
 }
 
 // mayBeInBlockedFlood tells whether a cached block can have answered r, whose cost varies, without its bucket.
