@@ -151,6 +151,18 @@ func TestServer_DoesNotChargeWhatAnOutageRegained(t *testing.T) {
 	}
 }
 
+func TestShares_RegainASpentLimitDuringAnOutage(t *testing.T) {
+	const limits = "limits: [{token_bucket: {rate: 100/s}}, {sliding_window: {limit: 60, window: 1m}}]"
+	simulate(t, limits+", fail_mode: fail_open", 1, 1, func(m *mesh) {
+		m.run(20, 10)
+		m.away.Store(true)
+		m.steady(120, 0.5, 1, nil)
+		allowed, sent := m.steady(600, 0.5, 1, nil)
+		m.within("at half the limit", sum(allowed), sent, sent)
+		m.within("in a minute of flood after that", sum(m.run(60, 100)), 60, 120)
+	})
+}
+
 func TestLeases_ReachTheFallbackRate(t *testing.T) {
 	for rate, want := range map[int]int{8: 480, 100: 600} {
 		simulate(t, daily+"fail_open, fallback_rate_per_process: 10/s", 1, 1, func(m *mesh) {

@@ -206,8 +206,11 @@ func (b *bucket) tick() {
 		b.used, b.free = b.used-cost, b.free-cost
 	}
 	if b.cause != failure.CauseNone && b.policy.Endpoint.FailMode == limit.FailOpen {
-		if b.used -= b.forgive(b.used); b.shares == nil {
+		b.used -= b.forgive(b.used)
+		if b.shares == nil {
 			b.save()
+		} else {
+			b.refillLongerLimits()
 		}
 	}
 	if b.shares == nil || b.shares.IsOver(time.Now()) {
@@ -220,6 +223,15 @@ func (b *bucket) tick() {
 	now := time.Now()
 	b.shares.Set(b.part, float64(b.free-b.used), now)
 	b.divide(now)
+}
+
+// refillLongerLimits lets a spent limit that is not paced come back while the store is unavailable. It stops at the
+// tokens that shares need to reach the long-term rate, so that a quiet client saves up no large burst.
+func (b *bucket) refillLongerLimits() {
+	enough := few + int64(LongTermRate(b.stored.Limits)*slowdownTime.Seconds())
+	if b.free < enough {
+		b.free += b.forgive(enough - b.free)
+	}
 }
 
 func (b *bucket) divide(now time.Time) {

@@ -13,6 +13,8 @@ const (
 	Handover = Interval + time.Second
 	// Exchange is how often replicas tell each other their demand.
 	Exchange = time.Second
+	// slowdownTime is the least time over which shares spread what is left of a limit that is not paced.
+	slowdownTime = 2 * Interval
 	// reserveTime is how many seconds of unused rate are kept beside the burst. They make up for the time in which load
 	// has moved and no report has told of it.
 	reserveTime = 4
@@ -131,7 +133,7 @@ func NewShares(pace Pace, part float64, r Report, elapsed time.Duration, now tim
 }
 
 // rate slows down before a long limit is used up, because reports show that only after a delay.
-func (s *Shares) rate() float64 { return s.part * min(s.pace.Rate, s.left/(2*Interval).Seconds()) }
+func (s *Shares) rate() float64 { return s.part * min(s.pace.Rate, s.left/slowdownTime.Seconds()) }
 
 // most is how many tokens the reserve and all Envoys may have together. A replica with little demand needs as many
 // as any other, because load may move to it.
@@ -175,7 +177,7 @@ func (s *Shares) Join(r Report, elapsed time.Duration, now time.Time) *Share {
 // free. It cannot wait for that, because it may have no assignment at all. It continues at the rate that it reports,
 // with headroom if it has denied nothing.
 func (s *Shares) interimRate(r Report, elapsed time.Duration) float64 {
-	free := max(0, min(s.pace.Rate, s.left/(2*Interval).Seconds())-s.interim)
+	free := max(0, min(s.pace.Rate, s.left/slowdownTime.Seconds())-s.interim)
 	rate := float64(r.Allowed) / min(elapsed+time.Second, max(elapsed, Interval)).Seconds()
 	if r.Denied == 0 {
 		rate = 1.25*rate + free/float64(4+len(s.all)*len(s.all))
