@@ -23,6 +23,8 @@ const (
 	withdrawTime = 3 * Interval
 	// depositLife is how long the store keeps a deposit.
 	depositLife = time.Minute
+	// manyHolders is the number of buckets from which their deposits take ten round trips or more.
+	manyHolders = 10 * maxCalls
 )
 
 // envoyID tells Envoys apart, as far as their addresses do. It is a hash, because it becomes part of keys.
@@ -73,6 +75,21 @@ func (b *bucket) deposit(h *holder) {
 	d := deposit{depositKey{h.stream.envoy, h.reported}, min(h.charged, limit.MaxTokens), time.Now()}
 	b.ask(b.counter("deposited", d.depositKey, limit.MaxTokens).Spend(d.tokens, d.tokens, limit.IfAdmitted))
 	b.deposits = append(b.deposits, d)
+}
+
+// stopDelay returns how long a stream stays open when its replica shuts down. A report that arrives while the leases are
+// being deposited is dropped, and the next replica then finds none of them. So a busy replica waits for one that is due.
+func (st *stream) stopDelay(now time.Time) time.Duration {
+	if st.server.holders.Load() < manyHolders {
+		return 0
+	}
+	for _, h := range st.holders {
+		isLeased, age := h.bucket != nil && !h.bucket.paced, now.Sub(h.reported)
+		if isLeased && age > Interval/2 && age < Handover {
+			return Handover - age
+		}
+	}
+	return 0
 }
 
 // withdrawFor takes the deposit of an Envoy whose previous report was at the given time. If it has none of its own,

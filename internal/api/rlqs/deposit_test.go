@@ -85,6 +85,36 @@ func TestLeases_AreChargedExactlyWhileAllEnvoysReconnect(t *testing.T) {
 	}
 }
 
+// The old replica needs over a second for its deposits, and the new one over five for the first report.
+func TestLeases_AreTakenOverAmongBusyReplicas(t *testing.T) {
+	const tenants, latency, requestAndLease = 700, 50 * time.Millisecond, 1 + 5000
+	for _, sinceReport := range []int{10, 45, 55, 90, 99} {
+		simulate(t, "sliding_window: {limit: 100000, window: 1d}, fail_mode: fail_closed", 2, 1, func(m *mesh) {
+			e := m.envoys[0]
+			m.replicas = []*replica{m.newDistantReplica(0), m.newDistantReplica(latency)}
+			for i := range tenants {
+				e.send(fmt.Sprint("a", i), 1)
+			}
+			m.replicas[0].latency = latency
+			for range stepsPerReport + sinceReport {
+				m.step()
+			}
+			e.conn.drain()
+			e.replica = 1
+			m.run(25)
+			wrong := 0
+			for i := range tenants {
+				if used := 100000 - m.askFor(fmt.Sprint("a", i), 0).Remaining; used != requestAndLease {
+					wrong++
+				}
+			}
+			m.within(fmt.Sprintf("tenants with a wrong charge after a stop at step %d", sinceReport), wrong, 0, 0)
+			e.stop()
+			m.run(5)
+		})
+	}
+}
+
 func TestLeases_KeepTheirSizeWhenAnEnvoyReconnects(t *testing.T) {
 	simulate(t, twentyPerDay, 2, 1, func(m *mesh) {
 		e := m.envoys[0]

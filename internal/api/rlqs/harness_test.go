@@ -77,8 +77,10 @@ func (m *mesh) load(fields string, overrides ...string) {
 func (m *mesh) policy() *policy.Policy { return m.set.Load().Domain("mesh").Policies()[1] }
 
 // ask decides a request of acme as the other protocol does.
-func (m *mesh) ask(cost int64) limit.Result {
-	key := m.policy().BucketKey([]policy.Entry{{Key: "tenant", Value: "acme"}, {Key: "endpoint_id", Value: "search"}})
+func (m *mesh) ask(cost int64) limit.Result { return m.askFor("acme", cost) }
+
+func (m *mesh) askFor(tenant string, cost int64) limit.Result {
+	key := m.policy().BucketKey([]policy.Entry{{Key: "tenant", Value: tenant}, {Key: "endpoint_id", Value: "search"}})
 	results := make([]limit.Result, 1)
 	m.memory.Decide([]limit.Charge{{Key: key, Limits: m.policy().Limits, Cost: cost}}, results)
 	return results[0]
@@ -124,13 +126,22 @@ func (m *mesh) within(what string, got, low, high int) {
 
 type replica struct {
 	*rlqs.Server
-	mesh *mesh
-	ctx  context.Context
-	kill context.CancelFunc
+	mesh    *mesh
+	ctx     context.Context
+	kill    context.CancelFunc
+	latency time.Duration // of each call to the store
 }
 
 func (m *mesh) newReplica() *replica {
-	r, limiter := &replica{mesh: m}, emergency.New()
+	r := m.newDistantReplica(0)
+	go r.Run(r.ctx)
+	return r
+}
+
+// newDistantReplica returns a replica that only answers reports. Run would wait for the lock of a bucket whose call to
+// the store is under way, and the time of a bubble does not pass while a goroutine waits for a lock.
+func (m *mesh) newDistantReplica(latency time.Duration) *replica {
+	r, limiter := &replica{mesh: m, latency: latency}, emergency.New()
 	limiter.Configure([]*limit.Endpoint{&m.policy().Endpoint})
 	r.ctx, r.kill = context.WithCancel(m.Context())
 	r.Server = rlqs.New(rlqs.Config{
@@ -138,7 +149,6 @@ func (m *mesh) newReplica() *replica {
 		Unmatched: func(string, bool, []policy.Entry) { m.unmatched.Add(1) },
 		Panicked:  func(v any, stack []byte) { m.Errorf("%v\n%s", v, stack) },
 	})
-	go r.Run(r.ctx)
 	return r
 }
 
@@ -154,6 +164,7 @@ func (m *mesh) stop(replica int) {
 
 // Submit implements failure.Store. A replica that was killed gives nothing back.
 func (r *replica) Submit(c *failure.Call) {
+	time.Sleep(r.latency)
 	if r.mesh.away.Load() || r.ctx.Err() != nil {
 		c.Fail(failure.CauseDial)
 		return
@@ -228,6 +239,7 @@ func (e *envoy) write(message []byte) {
 		if e.address != "" {
 			conn.ctx = metadata.NewIncomingContext(conn.ctx, metadata.Pairs("x-forwarded-for", e.address))
 		}
+		conn.served, conn.drain = context.WithCancel(conn.ctx)
 		go func() { _ = r.StreamRateLimitQuotas(conn); conn.end() }()
 		e.conn = conn
 	}
@@ -249,10 +261,12 @@ type connection struct {
 	envoy    *envoy
 	ctx      context.Context
 	end      context.CancelFunc
+	served   context.Context
+	drain    context.CancelFunc // ends only served, as a replica does that shuts down
 	messages chan []byte
 }
 
-func (c *connection) Context() context.Context { return c.ctx }
+func (c *connection) Context() context.Context { return c.served }
 
 func (c *connection) RecvMsg(m any) error {
 	select {

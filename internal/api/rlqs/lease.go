@@ -14,7 +14,8 @@ func (b *bucket) lease(h *holder, u usage, isNew bool) {
 	h.tokens, h.charged = has, h.charged-u.Allowed
 	d := Demand{Asked: u.Asked(), Idle: now.Sub(h.asked), Envoys: len(b.holders)}
 	if isNew && u.elapsed > 0 && !b.paced {
-		own, shared := b.withdrawFor(h.stream.envoy, now.Add(-u.elapsed))
+		// Count from the arrival of the report, because a busy replica reaches this bucket seconds later.
+		own, shared := b.withdrawFor(h.stream.envoy, h.reported.Add(-u.elapsed))
 		h.charged, d.Previous = h.charged+own+shared, own
 	}
 	d.Takeover = isNew && now.Sub(b.withdrawnAt) < Handover

@@ -104,7 +104,9 @@ func (s *Server) StreamRateLimitQuotas(conn connection) error {
 		return status.Error(codes.ResourceExhausted, "this replica serves too many Envoys")
 	}
 	defer st.close()
-	ctx, end := context.WithCancelCause(conn.Context())
+	// At a shutdown, the context of the stream ends while Envoy can still report. Any other end makes receive return.
+	stopping := conn.Context().Done()
+	ctx, end := context.WithCancelCause(context.WithoutCancel(conn.Context()))
 	defer end(nil)
 	// Only returning from here makes gRPC end a receive or a send that waits, so these two cannot be waited for.
 	messages := make(chan []byte)
@@ -120,6 +122,9 @@ func (s *Server) StreamRateLimitQuotas(conn connection) error {
 			if err := st.take(message); err != nil {
 				return err
 			}
+		case <-stopping:
+			stopping = nil
+			time.AfterFunc(st.stopDelay(time.Now()), func() { end(nil) })
 		case <-ctx.Done():
 			if errors.Is(context.Cause(ctx), io.EOF) {
 				return nil
