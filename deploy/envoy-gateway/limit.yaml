@@ -53,7 +53,7 @@ spec:
                       value: {present_match: true}
 ---
 # Envoy Gateway allows 1,024 concurrent calls to the service, and the other requests of a burst are not counted.
-# Nor does it repeat a call that no replica has got, such as one that meets a GOAWAY.
+# Nor does it repeat a call that no replica has got, such as one that meets a GOAWAY, or close the connection to a lost replica.
 apiVersion: gateway.envoyproxy.io/v1alpha1
 kind: EnvoyPatchPolicy
 metadata: {name: bursts, namespace: default}
@@ -67,6 +67,12 @@ spec:
       op: add
       path: /circuit_breakers
       value: {thresholds: [{max_requests: 65536, max_pending_requests: 65536, max_retries: 65536}]}
+  - type: type.googleapis.com/envoy.config.cluster.v3.Cluster
+    name: ratelimit_cluster
+    operation:
+      op: add
+      path: /typed_extension_protocol_options/envoy.extensions.upstreams.http.v3.HttpProtocolOptions/explicit_http_config/http2_protocol_options/connection_keepalive
+      value: {interval: 10s, timeout: 2s}
   - type: type.googleapis.com/envoy.config.listener.v3.Listener
     name: default/eg/http
     operation:

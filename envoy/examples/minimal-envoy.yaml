@@ -36,7 +36,9 @@ static_resources:
     typed_extension_protocol_options:
       envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
-        explicit_http_config: {http2_protocol_options: {max_concurrent_streams: 65536, max_outbound_frames: 262144, max_outbound_control_frames: 262144}}
+        explicit_http_config:
+          http2_protocol_options: {max_concurrent_streams: 65536, max_outbound_frames: 262144, max_outbound_control_frames: 262144,
+            connection_keepalive: {interval: 10s, timeout: 2s}} # Leaves a replica whose node is lost.
     # With Envoy's default of 1,024, the calls of a larger burst fail.
     circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536, max_retries: 65536}]}
   - name: pdftalk

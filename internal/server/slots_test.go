@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -177,19 +176,9 @@ func balancerFailover(t *testing.T) failover {
 	old, next := labtest.NewServer(t, lab.Config{}), labtest.NewServer(t, lab.Config{})
 	var current atomic.Pointer[labtest.Server]
 	current.Store(old)
-	balancer := labtest.NewListener(t, func(client net.Conn) {
-		server, err := net.Dial("tcp", current.Load().Addr())
-		if err != nil {
-			return
-		}
-		var answering sync.WaitGroup
-		answering.Go(func() { _, _ = io.Copy(client, server) })
-		_, _ = io.Copy(server, client)
-		_ = server.Close()
-		answering.Wait()
-	})
+	balancer := labtest.NewBalancer(t, func() string { return current.Load().Addr() })
 	return failover{
-		url: "redis://" + balancer.Addr(),
+		url: "redis://" + balancer,
 		fallBehind: func() {
 			client := old.Client()
 			keys, err := client.Keys(t.Context(), "*").Result()

@@ -1,4 +1,4 @@
-# An Envoy that is its own backend. The filter is that of docs/guides/rlqs.md, and the words in capitals are ports.
+# An Envoy that is its own backend. The test inserts the filter and the cluster of the service. The words in capitals are ports.
 admin: {address: {socket_address: {address: 127.0.0.1, port_value: ADMIN}}}
 static_resources:
   listeners:
@@ -32,11 +32,4 @@ static_resources:
     load_assignment:
       cluster_name: backend
       endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: BACKEND}}}}]}]
-  - name: ratelimit
-    load_assignment:
-      cluster_name: ratelimit
-      endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: SERVICE}}}}]}]
-    typed_extension_protocol_options:
-      envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
-        "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
-        explicit_http_config: {http2_protocol_options: {}}
+  # cluster

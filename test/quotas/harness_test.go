@@ -67,12 +67,28 @@ type envoy struct {
 	url, config string
 }
 
+// plainCluster has no health checks, which a scripted server would fail, and no timeout that a busy machine could reach.
+const plainCluster = `- name: ratelimit
+  load_assignment:
+    cluster_name: ratelimit
+    endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: SERVICE}}}}]}]
+  typed_extension_protocol_options:
+    envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+      "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
+      explicit_http_config: {http2_protocol_options: {}}`
+
 func startEnvoy(t testing.TB, filter, service string) envoy {
 	t.Helper()
+	return startEnvoyWithCluster(t, filter, plainCluster, service)
+}
+
+func startEnvoyWithCluster(t testing.TB, filter, cluster, service string) envoy {
+	t.Helper()
 	addrs := kit.Addresses(t, 3)
+	cluster = strings.Replace(cluster, "SERVICE", kit.Port(service), 1)
 	config := kit.TempFile(t, "envoy.yaml", strings.NewReplacer(
-		"EDGE", kit.Port(addrs[0]), "ADMIN", kit.Port(addrs[1]), "BACKEND", kit.Port(addrs[2]), "SERVICE", kit.Port(service),
-		"# filter", strings.ReplaceAll(filter, "\n", "\n          "),
+		"EDGE", kit.Port(addrs[0]), "ADMIN", kit.Port(addrs[1]), "BACKEND", kit.Port(addrs[2]),
+		"# filter", strings.ReplaceAll(filter, "\n", "\n          "), "# cluster", strings.ReplaceAll(cluster, "\n", "\n  "),
 	).Replace(kit.Read(t, "envoy.yaml")))
 	return envoy{labtest.NewEnvoy(t, labtest.EnvoyConfig{Config: config, Admin: addrs[1]}), "http://" + addrs[0], config}
 }

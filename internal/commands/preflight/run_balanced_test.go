@@ -1,10 +1,10 @@
 package preflight_test
 
 import (
-	"io"
 	"net"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -18,25 +18,8 @@ import (
 
 // roundRobin returns an address that passes each connection to the next node, beginning with the first.
 func roundRobin(t *testing.T, nodes []*lab.Node, first int) string {
-	balancer, err := net.Listen("tcp", "127.0.0.1:0")
-	kit.Check(t, err)
-	t.Cleanup(func() { balancer.Close() })
-	go func() {
-		for i := first; ; i++ {
-			from, err := balancer.Accept()
-			if err != nil {
-				return
-			}
-			to, err := net.Dial("tcp", nodes[i%len(nodes)].Addr())
-			if err != nil {
-				from.Close()
-				continue
-			}
-			go func() { _, _ = io.Copy(to, from); to.Close() }()
-			go func() { _, _ = io.Copy(from, to); from.Close() }()
-		}
-	}()
-	return balancer.Addr().String()
+	var dials atomic.Int64
+	return labtest.NewBalancer(t, func() string { return nodes[(first+int(dials.Add(1))-1)%len(nodes)].Addr() })
 }
 
 // wantSameBehindABalancer compares the report for direct with those for a URL around the address of a load balancer.

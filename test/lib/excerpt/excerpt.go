@@ -106,6 +106,7 @@ var (
 	UndecidedInEnvoy   = phrase("docs/runbooks/wrong-429.md", "ratelimit.generated.undecided")
 	QuotaPolicies      = block("docs/guides/rlqs.md", "yaml", "policies:")
 	QuotaFilter        = block("docs/guides/rlqs.md", "yaml", "envoy.filters.http.rate_limit_quota")
+	QuotaCluster       = block("docs/guides/rlqs.md", "yaml", "- name: ratelimit", "port_value: 8081")
 	ValuesForOverrides = block("docs/guides/overrides-from-a-database.md", "yaml", "extraPolicyPaths")
 
 	ComposeUp        = block(demo, "sh", "docker compose up", "localhost:10000")

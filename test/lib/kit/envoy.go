@@ -44,7 +44,10 @@ func Envoy(t testing.TB, admin, config string) *lab.Process {
 // LengthenTimeouts returns the text of a configuration with d in place of every timeout below a second. In envoy.yaml,
 // these are the timeouts of a call to the service, of a connection to it, and of a health check. With them, Envoy gives
 // up on a busy machine, and the answer is its own. Pass EnvoyTimeout, unless the test waits for one of them to pass.
+// The timeout of a keepalive becomes a minute.
 func LengthenTimeouts(config string, d time.Duration) string {
+	const keepalive = "connection_keepalive: {interval: 10s, timeout: "
+	config = strings.ReplaceAll(config, keepalive+"2s", keepalive+"60s")
 	return shortTimeout.ReplaceAllString(config, fmt.Sprintf("${1}%gs", d.Seconds()))
 }
 

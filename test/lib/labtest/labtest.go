@@ -7,7 +7,7 @@
 //	programs.go      the service and Envoy, for a test
 //	envoy.go         finding and starting Envoy, also for the programs in tools
 //	checkout.go      the directory of the checkout, and building the service from it
-//	network.go       listeners, proxies with faults, and addresses that never answer
+//	network.go       listeners, load balancers, proxies with faults, and addresses that never answer
 //	fake.go          a server that answers Redis commands as a test wants
 //	managed.go       a Redis that refuses what a provider refuses
 //	names.go         name servers that answer slowly

@@ -1,7 +1,9 @@
 package labtest
 
 import (
+	"io"
 	"net"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -18,6 +20,25 @@ func NewListener(t testing.TB, handle func(net.Conn)) *lab.Listener {
 	l.Accept(handle)
 	t.Cleanup(func() { _ = l.Close() })
 	return l
+}
+
+// NewBalancer returns an address that passes each new connection on to the host:port that next then returns.
+func NewBalancer(t testing.TB, next func() string) string {
+	t.Helper()
+	return NewListener(t, func(client net.Conn) {
+		server, err := net.Dial("tcp", next())
+		if err != nil {
+			return
+		}
+		var answering sync.WaitGroup
+		answering.Go(func() {
+			_, _ = io.Copy(client, server)
+			_ = client.Close()
+		})
+		_, _ = io.Copy(server, client)
+		_ = server.Close()
+		answering.Wait()
+	}).Addr()
 }
 
 // NewProxy starts a proxy in front of the address.

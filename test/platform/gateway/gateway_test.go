@@ -305,9 +305,11 @@ spec:
 		}
 		return nil
 	})
-	await(t, "the circuit breakers of the example", func() error {
-		if dump := g.dumps(t)[0]; !strings.Contains(kit.Read(t, dump), `"max_requests": 65536`) {
-			return fmt.Errorf("%s does not have them", dump)
+	await(t, "the circuit breakers and the keepalive of the example", func() error {
+		admin := strings.TrimSpace(kit.Read(t, g.admins[0]))
+		clusters := kit.Page(t, admin, "/config_dump?resource=dynamic_active_clusters&name_regex=ratelimit_cluster")
+		if !strings.Contains(clusters, `"max_requests": 65536`) || !strings.Contains(clusters, `"connection_keepalive"`) {
+			return fmt.Errorf("the cluster does not have them:\n%s", clusters)
 		}
 		return nil
 	})
