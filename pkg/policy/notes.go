@@ -21,11 +21,12 @@ func (d *Domain) Notes() (found Faults) {
 	for _, t := range d.teams {
 		found = append(found, t.notes...)
 	}
+	hidden := newHiddenLimits(d)
 	for _, p := range d.policies {
 		notes := slices.Clone(p.notes)
 		for _, text := range []string{
 			p.noteOnRefill(), p.noteOnSlots(), p.noteOnStatus(), p.noteOnFallbackRate(), d.noteOnIdleLimit(p),
-			d.noteOnBan(p), d.noteOnExemption(p),
+			hidden.note(p), d.noteOnBan(p), d.noteOnExemption(p),
 		} {
 			if text != "" {
 				notes = append(notes, Fault{File: p.File, Line: p.Line, Text: text})

@@ -19,6 +19,7 @@
 //	burst.go      token buckets whose burst is too small for their requests, or for reported usage
 //	advice.go     what to write in place of a regular expression; denial_notes.go does so for a body
 //	notes.go      numbers that do not mean what they seem; variables.go finds a ${NAME} that was not replaced
+//	hidden.go     costs and limits that have no effect, because something more general applies too
 //	read.go       finds the files of some paths, and reads them as they were at one moment
 //	load.go       Load, Parse and Format: compiles the documents of all files into domains
 //	validate.go   errors that only show in a whole domain, such as duplicates; replaces.go checks that field

@@ -88,6 +88,7 @@ func (m *mapping) requests(p *Policy) {
 	}
 	m.keys(s)
 	m.cost(s)
+	m.noteHiddenCosts(s)
 	m.beforeAuth(s)
 	p.Spec, p.Route = s, routeOf(s)
 	p.Pattern = Pattern{{key: RouteKey, kind: exactValue, text: p.Endpoint.ID}}

@@ -17,7 +17,7 @@
 //	unsent.go      what holds if the proxy does not send an attribute
 //	address.go     which addresses are one client
 //	budget.go      how much work one request can cause
-//	overlap.go     whether two specs can cover one request
+//	overlap.go     whether two specs can cover one request; covers.go whether one has all requests of another
 //	bounds.go      the memory of some specs, and how many of them can cover one request
 //	labels.go      how the hashes spell types and fields
 //
