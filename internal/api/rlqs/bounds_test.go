@@ -163,6 +163,18 @@ func TestShares_RegainASpentLimitDuringAnOutage(t *testing.T) {
 	})
 }
 
+// A bucket that is new in an outage gets leases from the fallback limiter, and shares only when the store is back.
+func TestShares_ChargeWhatTheFallbackLeasesHaveAllowed(t *testing.T) {
+	const limits = "limits: [{token_bucket: {rate: 20/s}}, {sliding_window: {limit: 300, window: 1d}}]"
+	simulate(t, limits+", fail_mode: fail_open", 1, 1, func(m *mesh) {
+		m.away.Store(true)
+		allowed := sum(m.run(30, 5))
+		m.away.Store(false)
+		m.run(20)
+		m.within("allowed in a day, by a limit of 300", allowed+sum(m.run(120, 5)), 290, 320)
+	})
+}
+
 func TestLeases_ReachTheFallbackRate(t *testing.T) {
 	for rate, want := range map[int]int{8: 480, 100: 600} {
 		simulate(t, daily+"fail_open, fallback_rate_per_process: 10/s", 1, 1, func(m *mesh) {

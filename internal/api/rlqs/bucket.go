@@ -86,6 +86,9 @@ func (b *bucket) report(h *holder, u usage) {
 		h.reason = failure.ReasonWithoutStore(b.cause, limit.FailOpen)
 	}
 	if h.share == nil {
+		if b.longer != nil { // What its leases have allowed without the store still counts against those limits.
+			b.used -= h.charged
+		}
 		h.share = b.shares.Join(u.Report, u.elapsed, now)
 		if u.elapsed > 0 && b.cause != failure.CauseNone && b.mayCountAlone() {
 			// Replicas cannot exchange their parts now, so an Envoy that reconnects brings its rate along.
