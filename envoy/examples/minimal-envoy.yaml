@@ -31,6 +31,7 @@ static_resources:
           route_config:
             virtual_hosts: [{name: all, domains: ["*"], routes: [{match: {prefix: /}, route: {cluster: pdftalk}}]}]
   clusters:
+  # With more than one endpoint, add the health_checks of deploy/envoy/envoy.yaml.
   - name: ratelimit
     load_assignment: {cluster_name: ratelimit, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: 127.0.0.1, port_value: 8081}}}}]}]}
     typed_extension_protocol_options:
@@ -38,7 +39,7 @@ static_resources:
         "@type": type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions
         explicit_http_config:
           http2_protocol_options: {max_concurrent_streams: 65536, max_outbound_frames: 262144, max_outbound_control_frames: 262144,
-            connection_keepalive: {interval: 10s, timeout: 2s}} # Leaves a replica whose node is lost.
+            connection_keepalive: {interval: 10s, timeout: 2s}} # Closes the connection to a lost replica.
     # With Envoy's default of 1,024, the calls of a larger burst fail.
     circuit_breakers: {thresholds: [{max_requests: 65536, max_pending_requests: 65536, max_retries: 65536}]}
   - name: pdftalk
