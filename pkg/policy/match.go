@@ -245,9 +245,9 @@ func split(value string) ([]string, error) {
 	}
 }
 
-func escape(s string) string {
-	return strings.NewReplacer(`\`, `\\`, `*`, `\*`).Replace(s)
-}
+var escaper = strings.NewReplacer(`\`, `\\`, `*`, `\*`)
+
+func escape(s string) string { return escaper.Replace(s) }
 
 // node is a place in the tree of a domain's patterns: the entries on the way to it have been matched. A lookup costs
 // one map access for each entry and each rank of globs, not for each policy. Only globs with the same prefix and the

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"go.yaml.in/yaml/v3"
 	"google.golang.org/protobuf/proto"
@@ -57,8 +56,9 @@ type (
 const importHead = `# These limits are those of envoyproxy/ratelimit, and go on with its counters in this service.
 # What could now be better:
 #
-# - fail_mode: say for each policy what happens while Redis is away. fail_closed refuses. fail_open applies the limit
-#   in the memory of each replica, or a fallback_rate_per_process.
+# - fail_mode: say for each policy what happens while Redis is away. fail_open applies the limit in the memory of each
+#   replica, or a fallback_rate_per_process. fail_closed denies, but only with serve --deny over_limit, or with
+#   failure_mode_deny: true in Envoy's filter. Without one of them, every request passes.
 # - fixed_window admits its limit just before the end of a window, and again just after. A sliding_window with the same
 #   numbers does not, and a token_bucket admits at a steady rate. A policy can have several limits.
 # - charge: always also charges requests that are refused. Without it and min_cost, only those that are admitted count.
@@ -151,94 +151,4 @@ func written(p *policy.Policy) policyEntry {
 		e.Fallback = p.Endpoint.Fallback.String()
 	}
 	return e
-}
-
-// differences finds requests that ours governs by another policy than theirs. It returns a comment for each policy
-// that is concerned, by its index.
-func differences(policies []*policy.Policy, theirs, ours *policy.Domain) map[int]string {
-	found := map[int]string{}
-	for i, p := range policies {
-		for _, e := range p.Pattern {
-			if strings.Contains(e.Key(), "*") {
-				found[i] = fmt.Sprintf("The * in the key %s is no wildcard here: write a policy for each key.", e.Key())
-			}
-		}
-		for _, descriptor := range samples(p, policies) {
-			before, now := idOf(theirs.Match(descriptor)), idOf(ours.Match(descriptor))
-			if found[i] != "" || now != p.Endpoint.ID || before == now {
-				continue
-			}
-			governed := "had no limit"
-			if before != "" {
-				governed = "matched " + before
-			}
-			found[i] = fmt.Sprintf("Requests like %s %s. Now they match this policy.", show(descriptor), governed)
-		}
-		if p.Shadow {
-			found[i] = strings.TrimSpace(found[i] + shadowDifferences(p, policies, theirs, ours))
-		}
-	}
-	return found
-}
-
-// shadowDifferences names the enforced policies that the shadow_mode rule p switched off, which a shadow policy does
-// not. Each sentence begins with a newline.
-func shadowDifferences(p *policy.Policy, policies []*policy.Policy, theirs, ours *policy.Domain) (text string) {
-	for _, descriptor := range samples(p, policies) {
-		active, _ := ours.Select(descriptor)
-		if active != nil && idOf(theirs.Match(descriptor)) == p.Endpoint.ID {
-			text = fmt.Sprintf("\nRequests like %s matched only this shadow_mode rule. Now %s is enforced for them.",
-				show(descriptor), active.Endpoint.ID)
-			break
-		}
-	}
-	for _, other := range policies {
-		if !other.Shadow && other.Kind() != policy.Admitting && slices.Contains(p.Replaces, other.Endpoint.ID) {
-			text += fmt.Sprintf("\nThis shadow_mode rule replaced %s. Now that is enforced: a shadow policy replaces only "+
-				"shadow policies.", other.Endpoint.ID)
-		}
-	}
-	return text
-}
-
-func show(descriptor []policy.Entry) string {
-	text := make([]string, len(descriptor))
-	for i, e := range descriptor {
-		text[i] = e.Key + "=" + e.Value
-	}
-	return strings.Join(text, ", ")
-}
-
-func idOf(p *policy.Policy) string {
-	if p == nil {
-		return ""
-	}
-	return p.Endpoint.ID
-}
-
-// samples are descriptors that p may govern: one, and for each of its entries those in which the entry also fits
-// another policy that could be chosen on the way.
-func samples(p *policy.Policy, policies []*policy.Policy) (all [][]policy.Entry) {
-	first := make([]policy.Entry, len(p.Pattern))
-	for i, m := range p.Pattern {
-		first[i] = sample(m)
-	}
-	all = append(all, first)
-	for _, other := range policies {
-		for i := range min(len(p.Pattern), len(other.Pattern)) {
-			own, m := p.Pattern[i], other.Pattern[i]
-			wins := i == len(other.Pattern)-1 && !strings.Contains(m.Value(), "*") // in both, so nothing differs
-			if !wins && m.Key() == own.Key() && m.Value() != own.Value() && own.Accepts(sample(m).Value) {
-				next := slices.Clone(first)
-				next[i] = sample(m)
-				all = append(all, next)
-			}
-		}
-	}
-	return all
-}
-
-// sample is an entry that m accepts.
-func sample(m policy.Matcher) policy.Entry {
-	return policy.Entry{Key: m.Key(), Value: strings.NewReplacer(`\\`, `\`, `\*`, `*`, `*`, "x").Replace(m.Value())}
 }

@@ -53,6 +53,22 @@ func TestImport_KeepsLimitsAndCounters(t *testing.T) {
 	}
 }
 
+func TestImport_MarksAnUnlimitedValueAndWildcardsThatCross(t *testing.T) {
+	const limit = "rate_limit: {unit: day, requests_per_unit: 2}"
+	for rules, want := range map[string]string{
+		"{key: ip, value: own, rate_limit: {unlimited: true}}, {key: ip, descriptors: [{key: path, value: /a, " + limit + "}]}": "ip=own, path=/a had no limit",
+		"{key: path, value: '*.js', rate_limit: {unlimited: true}}, {key: path, value: /api/*, " + limit + "}":                  "path=/api/x.js matched path_any.js",
+	} {
+		set, err := policy.LoadAs(Files{}, write(t, "mesh.yaml", "{domain: mesh, descriptors: ["+rules+"]}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if text, err := Import(set); err != nil || !strings.Contains(text, "  # Requests like "+want) || strings.Count(text, "  # ") != 1 {
+			t.Errorf("want only a comment with %q, got %v:\n%s", want, err, text)
+		}
+	}
+}
+
 func TestImport_SaysThatThereIsNothing(t *testing.T) {
 	set, err := policy.LoadAs(Files{}, write(t, "mesh.yaml", "domain: mesh"))
 	if err != nil {
