@@ -32,6 +32,8 @@ const (
 	commonFields
 )
 
+const traefikDuration = "Duration"
+
 // jsonNames has the names of each field. If a line has several, the first in this list wins.
 var jsonNames = [commonFields][]string{
 	atTime:   {"start_time", "@timestamp", "timestamp", "time", "time_iso8601", "time_local", "ts"},
@@ -43,7 +45,7 @@ var jsonNames = [commonFields][]string{
 		"client_ip", "remote_addr", "remote_ip",
 	},
 	atStatus:       {"response_code", "status", "status_code"},
-	atDuration:     {"duration_ms", "duration"},
+	atDuration:     {"duration_ms", "duration", traefikDuration},
 	atFlags:        {"response_flags"},
 	atDetails:      {"response_code_details"},
 	atGRPCStatus:   {"grpc_status_number", "grpc_status"},
@@ -124,9 +126,9 @@ func newParser(cfg Config) *parser {
 	return p
 }
 
-// foldHeader puts a name in lower case, unless it has the name of a claim or of metadata in it.
+// foldHeader puts a name in lower case, unless it has the name of a claim or of metadata in it, or is Traefik's.
 func foldHeader(name string) string {
-	if strings.HasPrefix(name, "jwt_claim.") || strings.Contains(name, "metadata.") {
+	if name == traefikDuration || strings.HasPrefix(name, "jwt_claim.") || strings.Contains(name, "metadata.") {
 		return name
 	}
 	return strings.ToLower(name)

@@ -53,3 +53,27 @@ func TestRequestTime_IsJudgedForEachFile(t *testing.T) {
 		t.Errorf("got %v and %v", got[0].Duration, got[1].Duration)
 	}
 }
+
+func TestJSON_TakesNoConvertedDurationForMilliseconds(t *testing.T) {
+	const start = `"start_time":"2026-03-01T10:00:00Z",`
+	for fields, want := range map[string]string{
+		start + `"Duration":12000000`:                      "unknown", // Traefik
+		start + `"duration":9.500123`:                      "unknown", // Caddy
+		start + `"Duration":12000000,"duration_ms":12`:     "12ms",
+		start + `"duration":"9.5s"`:                        "9.5s",
+		start + `"duration":12000000`:                      "3h20m0s", // The rest can be Envoy's.
+		start + `"duration":7.0,"request_time":2`:          "7ms",
+		start + `"Duration":120000`:                        "2m0s",
+		start + `"Duration":12000000,"response_flags":"-"`: "3h20m0s",
+		`"Time":"2026-03-01T10:00:00Z","Duration":1200000`: "20m0s",
+	} {
+		requests, _ := readAll(t, Config{}, `{"method":"GET","path":"/",`+fields+"}\n")
+		got := requests[0].Duration.String()
+		if slices.Contains(requests[0].Format.Lacks, FieldDuration) {
+			got = "unknown"
+		}
+		if got != want {
+			t.Errorf("%s: the duration is %s, want %s", fields, got, want)
+		}
+	}
+}

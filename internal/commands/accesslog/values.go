@@ -28,7 +28,8 @@ func (p *parser) entry(format string) (e entry, clientField string, ok bool) {
 		host = f[atHost].text
 	}
 	client, clientField := p.client(format)
-	mayBeNginx := format == formatJSON && !f[atFlags].logged && f[atTime].key.name != "start_time"
+	mayBeForeign := format == formatJSON && !f[atFlags].logged
+	mayBeNginx := mayBeForeign && f[atTime].key.name != "start_time"
 	path = p.withQuery(path, mayBeNginx)
 
 	// All strings share one allocation.
@@ -60,8 +61,11 @@ func (p *parser) entry(format string) (e entry, clientField string, ok bool) {
 	}
 	e = entry{start: start, request: r, bytes: int32(min(requestBytes+valueBytes*len(r.Values)+size, math.MaxInt32))}
 	e.hasFraction = start%1e6 != 0
-	if mayBeNginx {
-		p.correctTimes(&e)
+	if requestTime := f[atRequestTime]; mayBeNginx && beginsWithDigit(requestTime.text) {
+		f[atDuration] = requestTime
+		e.setRequestTime(requestTime.text)
+	} else if mayBeForeign {
+		e.hasUnknownUnit = p.hasUnknownUnit()
 	}
 	p.setResult(&e)
 	return e, clientField, true
@@ -81,17 +85,18 @@ func (p *parser) withQuery(path []byte, mayBeNginx bool) []byte {
 	return path
 }
 
-// correctTimes is for JSON that may not be Envoy's. Without request_time, a duration with decimals can be in seconds or
-// in milliseconds.
-func (p *parser) correctTimes(e *entry) {
-	duration, requestTime := &p.fields[atDuration], p.fields[atRequestTime]
-	if beginsWithDigit(requestTime.text) {
-		*duration = requestTime
-		e.setRequestTime(requestTime.text)
-		return
+// hasUnknownUnit tells whether the duration of a JSON line is unlike Envoy's whole milliseconds. Caddy logs seconds with
+// decimals. Traefik logs nanoseconds as Duration, and has no start_time unless its log was converted for the replay.
+func (p *parser) hasUnknownUnit() bool {
+	const digitsOfAMillisecond = 7 // in nanoseconds
+	duration := &p.fields[atDuration]
+	if duration.key == nil || duration.key.name == "duration_ms" {
+		return false
 	}
 	_, decimals, _ := bytes.Cut(duration.text, []byte("."))
-	e.hasUnknownUnit = isNumber(decimals) && string(decimals) != "0" && duration.key.name == "duration"
+	isConverted := duration.key.name == traefikDuration && p.fields[atTime].key.name == "start_time"
+	hasNanoseconds := isConverted && isNumber(duration.text) && len(duration.text) >= digitsOfAMillisecond
+	return hasNanoseconds || (isNumber(decimals) && string(decimals) != "0")
 }
 
 func isMethod(b []byte) bool {
