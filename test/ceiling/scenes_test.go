@@ -15,6 +15,9 @@ const (
 
 const farAway = 10 * time.Millisecond
 
+// servedReplicas is how many one Redis serves, by docs/operate/sizing.md.
+const servedReplicas = 24
+
 // leastDecided is the share of its capacity that Redis must decide in a flood, by the number of replicas.
 var leastDecided = map[int]float64{2: 0.9, 6: 0.8, 12: 0.7, 24: 0.6, 60: 0.6}
 
@@ -74,18 +77,29 @@ func (f *fleet) floodAndRecover(onset *outcome) {
 }
 
 // joinUntil has an autoscaler triple the replicas in a flood, up to a number.
+//
+// Beyond servedReplicas, docs/operate/overload.md allows timeouts: "In a flood, some calls do that every ten seconds, and
+// in the second after new replicas have joined." They start within one second, so that excuses two.
 func joinUntil(replicas int) func(*fleet) {
 	return func(f *fleet) {
 		f.offer(flood, time.Second)
-		var steps []*outcome
+		var excused, judged []*outcome
 		for len(f.all) < replicas {
 			f.add(min(2*len(f.all), replicas-len(f.all)))
-			steps = append(steps, f.offer(flood, 4*time.Second))
+			if len(f.all) <= servedReplicas {
+				judged = append(judged, f.offer(flood, 4*time.Second))
+				continue
+			}
+			excused = append(excused, f.offer(flood, 2*time.Second))
+			judged = append(judged, f.offer(flood, 2*time.Second))
 		}
 		f.offer(flood, time.Second/2) // The last replica needs the time to judge Redis.
 		f.awaitAnswers()
-		for _, step := range steps {
-			f.wantToHold(step)
+		for _, o := range excused {
+			f.wantToDecide("while replicas join", o)
+		}
+		for _, o := range judged {
+			f.wantToHold(o)
 		}
 	}
 }
@@ -136,9 +150,18 @@ func (f *fleet) wantToRecover(load float64) {
 
 func (f *fleet) wantToHold(o *outcome) {
 	f.Helper()
-	f.Log("in the flood:", o)
-	if least := leastDecided[len(f.all)]; o.decided < least || o.asInAnOutage() >= 0.02 {
-		f.Errorf("want %v decided, and under 2 %% as in an outage", least)
+	f.wantToDecide("in the flood", o)
+	if o.asInAnOutage() >= 0.02 {
+		f.Error("want under 2 % as in an outage")
+	}
+}
+
+// wantToDecide is wantToHold without its bound on timeouts.
+func (f *fleet) wantToDecide(when string, o *outcome) {
+	f.Helper()
+	f.Logf("%s: %v", when, o)
+	if least := leastDecided[len(f.all)]; o.decided < least {
+		f.Errorf("want %v decided", least)
 	}
 	opened, degraded := f.openedMoreThan(0), f.count(func(r *replica) bool { return r.wasDegraded.Load() })
 	if opened+degraded > 0 {
