@@ -123,3 +123,18 @@ func TestCompare_BlamesOnlyTheReleaseForStrayEndsBesideAFallbackRate(t *testing.
 		}
 	}
 }
+
+func TestNeedsEndsBack_IsFalseForAShadowPolicy(t *testing.T) {
+	for _, settled := range []string{"running: {limit: 2, for_at_most: 10min}", "cost: {response_header: x-used}"} {
+		for _, isShadow := range []bool{false, true} {
+			set, err := policy.Parse("policies.yaml", fmt.Appendf(nil, "{domain: mesh, policies: [{endpoint_id: a, match: {}, "+
+				"sliding_window: {limit: 50, window: 1h}, fail_mode: fail_open, %s, shadow: %t}]}", settled, isShadow))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := NeedsEndsBack(set.Domain("mesh")); got == isShadow {
+				t.Errorf("%s, shadow: %t: got %t", settled, isShadow, got)
+			}
+		}
+	}
+}
