@@ -32,12 +32,19 @@ func (m *mapping) noteHiddenCosts(s *match.Spec) {
 	}
 	for i, later := range s.Alternatives {
 		first := slices.IndexFunc(s.Alternatives[:i], func(a match.Alternative) bool { return match.CoversInLimit(a, later) })
-		if first >= 0 && costOf(s.Alternatives[first]) != costOf(later) {
+		if first < 0 || slices.ContainsFunc(s.Alternatives[first].Conditions, mayMatchAnElement) {
+			continue
+		}
+		if costOf(s.Alternatives[first]) != costOf(later) {
 			m.noteAt(nodes[i], "mapping %d of match never applies, because mapping %d matches its requests first, and "+
-				"has another cost. Move it ahead of that one", i+1, first+1)
+				"has another cost. Move it ahead of that one, or remove it", i+1, first+1)
 		}
 	}
 }
+
+// mayMatchAnElement tells whether c can match one element of a header like "beta, export". Later mappings then apply
+// too, and the highest cost wins.
+func mayMatchAnElement(c match.Condition) bool { return c.Source == match.Header && c.Values != nil }
 
 // hiddenLimits finds the policies whose limits no client reaches, because a more general policy allows less.
 type hiddenLimits struct {
@@ -72,7 +79,7 @@ func newHiddenLimits(d *Domain) *hiddenLimits {
 		if p.Spec == nil && p.Pattern[0].Key() == RouteKey {
 			h.isVaried[p.Pattern[0].Value()] = true
 		}
-		if !p.chargesEachRequest() || p.Endpoint.Fallback.Period > 0 { // In an outage, that rate replaces the limits.
+		if !p.chargesEachRequest() {
 			continue
 		}
 		for i := range p.Spec.Alternatives {
@@ -83,10 +90,12 @@ func newHiddenLimits(d *Domain) *hiddenLimits {
 	return h
 }
 
-// chargesEachRequest tells whether p is an enforced limit that takes at least one token of each request for good.
+// chargesEachRequest tells whether p is an enforced limit that takes at least one token of each request, and
+// refunds none. A fallback rate would take the place of that limit in an outage.
 func (p *Policy) chargesEachRequest() bool {
-	return p.Spec != nil && p.Kind() == Counting && !p.Shadow && !p.Quota && p.MinCost >= 1 && p.Spec.MaxDelay == 0 &&
-		!p.Spec.Cost.IsReported() && !p.Spec.Cost.Refund.IsSet()
+	isEnforced := p.Kind() == Counting && !p.Shadow && !p.Quota && p.Endpoint.Fallback.Period == 0
+	isNeverFree := p.MinCost >= 1 // It is 0 for a cost that the response reports.
+	return isEnforced && isNeverFree && p.Spec != nil && p.Spec.MaxDelay == 0 && !p.Spec.Cost.Refund.IsSet()
 }
 
 // chargesOneToken tells whether p also takes no more than that, and only of allowed requests.
@@ -108,9 +117,7 @@ func (h *hiddenLimits) note(p *Policy) string {
 				return ""
 			}
 			if h.hides(general, p) {
-				id := general.Endpoint.ID
-				return fmt.Sprintf("no client can reach its limit, because %s also applies to these requests, and allows "+
-					"less. To allow more here, write replaces: [%s]", id, strings.Join(append(slices.Clip(p.Replaces), id), ", "))
+				return noteOnHiddenLimit(general, p)
 			}
 		}
 		if path == "" {
@@ -118,6 +125,16 @@ func (h *hiddenLimits) note(p *Policy) string {
 		}
 		path = path[:strings.LastIndexByte(path, '/')]
 	}
+}
+
+func noteOnHiddenLimit(general, p *Policy) string {
+	hidden, id := "limit", general.Endpoint.ID
+	if p.Running != nil {
+		hidden = "rate limit"
+	}
+	return fmt.Sprintf("no client can reach its %s, because %s also applies to these requests, and allows less. "+
+		"To lift all limits of %[2]s here, write replaces: [%s]",
+		hidden, id, strings.Join(append(slices.Clip(p.Replaces), id), ", "))
 }
 
 // spend takes the comparison of two specs from the budget, and tells whether that was large enough.
@@ -164,7 +181,7 @@ func isSameKey(a, b match.Key) bool {
 	return a == b && a.Source != match.PathParam
 }
 
-// runsOutFirst tells whether b has room for all requests that a allows.
+// runsOutFirst tells whether a is reached before b in any traffic, so that b has room for all that a allows.
 func runsOutFirst(a, b limit.Limit) bool {
 	// A sliding window can deny its last sixteenth, and the months of a calendar differ from their Period.
 	const usable = 7.0 / 8

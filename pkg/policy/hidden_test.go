@@ -61,11 +61,11 @@ var edits = map[string][]string{
 	},
 	"wideField": {
 		"", "shadow: true,", "quota: true,", "except: {path: /health},", "except: {path: /search/x},", "except: {methods: [POST]},",
-		"except: {claims: {roles: b}},", "cost: 2,", "cost: {header: x-pages}, min_cost: 0,", "cost: {response_header: x-used}, min_cost: 1,",
+		"except: {claims: {roles: b}},", "cost: 2,", "cost: {header: x-pages}, min_cost: 0,", "cost: {response_header: x-used, estimate: 1},",
 		"cost: {header: x-pages, refund_header: x-refund},", "charge: always,", "before_auth: true,", "block_for: 1m,",
 	},
 	"narrowField": {
-		"", "replaces: [default],", "cost: 6,", "min_cost: 6,", "cost: {header: x-pages},", "cost: {response_header: x-used}, min_cost: 1,",
+		"", "replaces: [default],", "cost: 6,", "min_cost: 6,", "cost: {header: x-pages},", "cost: {response_header: x-used, estimate: 1},",
 		"charge: always,", "before_auth: true,", "except: {methods: [POST]},", "block_for: 1m,",
 	},
 	"third": {
@@ -109,14 +109,16 @@ func TestNotes_NameReplacesForAHigherLimitBelowADefault(t *testing.T) {
 		edited
 		want string
 	}{
-		{nil, "p.yaml:4: " + hiddenLimitNote + " to these requests, and allows less. To allow more here, write replaces: [default]"},
+		{nil, "p.yaml:4: " + hiddenLimitNote + " to these requests, and allows less. To lift all limits of default here, write replaces: [default]"},
 		{edited{"low": "token_bucket: {rate: 100/min}", "high": "token_bucket: {rate: 1000/min}"}, hiddenLimitNote},
 		{edited{"low": "fixed_window: {limit: 100, window: 1m}", "high": "fixed_window: {limit: 150, window: 1m}"}, hiddenLimitNote},
 		{edited{"low": "token_bucket: {rate: 100/min}", "high": "sliding_window: {limit: 10000, window: 1h}"}, hiddenLimitNote},
 		{edited{"wide": `{path_prefix: "/{any}"}`, "wideKeys": "{other: client_address}"}, hiddenLimitNote},
 		{edited{"wideField": "except: {path: /health},", "third": edits["third"][1]}, hiddenLimitNote},
 		{edited{"narrowField": "replaces: [t],", "third": edits["third"][1]}, "write replaces: [t, default]"},
+		{edited{"narrowField": "running: {limit: 1, for_at_most: 1m},"}, "no client can reach its rate limit"},
 		{edited{"narrowField": "replaces: [default],"}, ""},
+		{edited{"narrowField": "fallback_rate_per_process: 1/s,"}, ""},
 		{edited{"narrowField": "shadow: true,"}, ""},
 		{edited{"narrowKeys": "{c: client_address, u: {header: x-user}}"}, ""},
 		{edited{"low": "fixed_window: {limit: 8, window: 1m}", "high": "token_bucket: {rate: 12/min, burst: 12}"}, ""},
@@ -167,7 +169,7 @@ func drawTraffic(random *rand.Rand) (all []visit) {
 			Method: oneOf(random, "GET", "POST"), Claims: map[string]any{"roles": oneOf(random, []any{"a"}, []any{"a", "b"})},
 			URL: oneOf(random, "http://a.test", "http://b.test") + oneOf(random, "/search", "/search/x", "/Search/x/y", "/other"),
 		}
-		plan, pages, users := oneOf(random, "free", "pro"), oneOf(random, "0", "1", "6"), oneOf(random, 0, 1, 9)
+		plan, pages, users := oneOf(random, "free", "pro", "pro, free"), oneOf(random, "0", "1", "6"), oneOf(random, 0, 1, 9)
 		clients, gap := oneOf(random, 1, 1, 9), oneOf(random, 0, 0, time.Second/2, 3*time.Second, 20*time.Second)
 		for i := range 24 {
 			d.ClientAddress, d.Header = fmt.Sprint("192.0.2.", 1+i%clients), http.Header{"X-Plan": {plan}, "X-Pages": {pages}}
@@ -230,6 +232,7 @@ func TestNotes_NameAMappingWhoseCostNeverApplies(t *testing.T) {
 		{"{path_prefix: /api, cost: 5}, {path: /api/health}", "", hiddenCostNote},
 		{"{path_prefix: /api}, {path: /api/health, cost: 1}", "cost: {header: x-pages},", hiddenCostNote},
 		{"{path: /api/export, cost: 5}, {path_prefix: /api}", "", ""},
+		{"{headers: {x-features: export}}, {path: /a, headers: {x-features: export}, cost: 5}", "", ""},
 		{"{path_prefix: /api}, {path: /api/export, cost: 1}", "", ""},
 		{"{path_prefix: /api}, {path: /api/export, cost: 5}", "cost: 5,", ""},
 	} {
