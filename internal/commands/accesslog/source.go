@@ -64,9 +64,8 @@ func openSource(input Input, p *parser) (*source, error) {
 			"pass the log of the gateway or of the pod that receives them", s.name)
 	case len(s.ahead) == 0:
 		return nil, fmt.Errorf("%s has no requests: its first line is %q. Use a default access log format of Envoy, Istio, "+
-			"Envoy Gateway, Contour, nginx or Apache, or JSON lines with start_time, method, path and, if it is known, "+
-			"duration_ms. If the lines are inside another format, extract them first, for example with jq",
-			s.name, s.firstLine)
+			"Envoy Gateway, Contour, nginx or Apache, or JSON lines with start_time, method, path and, if known, duration_ms. "+
+			"If the lines are inside another format, extract them first, for example with jq", s.name, s.firstLine)
 	}
 	return s, nil
 }

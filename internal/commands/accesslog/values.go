@@ -85,8 +85,8 @@ func (p *parser) withQuery(path []byte, mayBeNginx bool) []byte {
 	return path
 }
 
-// hasUnknownUnit tells whether the duration of a JSON line is unlike Envoy's whole milliseconds. Caddy logs seconds with
-// decimals. Traefik logs nanoseconds as Duration, and has no start_time unless its log was converted for the replay.
+// hasUnknownUnit tells whether the duration of a JSON line is unlike Envoy's whole milliseconds. Caddy logs seconds
+// with decimals. Traefik logs nanoseconds as Duration, and has start_time only in a log that was converted.
 func (p *parser) hasUnknownUnit() bool {
 	const digitsOfAMillisecond = 7 // in nanoseconds
 	duration := &p.fields[atDuration]

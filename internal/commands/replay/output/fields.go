@@ -14,7 +14,7 @@ import (
 var standardFields = map[string]string{
 	accesslog.FieldHost:     `"authority": "%REQ(:AUTHORITY)%"`,
 	accesslog.FieldClient:   `"downstream_remote_address": "%DOWNSTREAM_REMOTE_ADDRESS%"`,
-	accesslog.FieldDuration: `"duration": "%DURATION%"`,
+	accesslog.FieldDuration: `"duration": "%DURATION%"  # in another log, convert the duration to "duration_ms"`,
 	accesslog.FieldQuery:    `"path": "%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%"  # in nginx, "request_query": "$args"`,
 	accesslog.FieldStatus:   `"response_code": "%RESPONSE_CODE%"`,
 }
