@@ -77,8 +77,9 @@ func (b *bucket) deposit(h *holder) {
 	b.deposits = append(b.deposits, d)
 }
 
-// stopDelay returns how long a stream stays open when its replica shuts down. A report that arrives while the leases are
-// being deposited is dropped, and the next replica then finds none of them. So a busy replica waits for one that is due.
+// stopDelay returns how long a stream stays open when its replica shuts down. A report that arrives while the leases
+// are being deposited is dropped, and the next replica then finds none of them. So a busy replica first waits for a
+// report that is due.
 func (st *stream) stopDelay(now time.Time) time.Duration {
 	if st.server.holders.Load() < manyHolders {
 		return 0
