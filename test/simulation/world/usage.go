@@ -62,19 +62,24 @@ func (r *run) users() (all []int) {
 	return slices.Compact(all)
 }
 
-// cover returns the policies of a user for all paths of the history, each once.
+// cover returns the policies of a user for all paths and models of the history, each once. The model matters because a
+// policy replaces no other for a request that repeats its key.
 func (r *run) cover(set *policy.Set, user int) (all []evaluator.Coverage) {
-	var paths []string
+	type target struct{ path, model string }
+	isCovered := map[target]bool{}
 	for _, request := range r.history.Requests {
-		if slices.Contains(paths, request.Path) || set.Domain(domain) == nil {
+		if isCovered[target{request.Path, request.Model}] || set.Domain(domain) == nil {
 			continue
 		}
-		paths = append(paths, request.Path)
+		isCovered[target{request.Path, request.Model}] = true
+		header := http.Header{"X-User": {userName(user)}, "X-Account": {userName(user)}, "User-Agent": {"Bot" + request.Path}}
+		if request.Model != "" {
+			header["X-Model"] = strings.Split(request.Model, ",")
+		}
 		var e evaluator.Evaluation
 		e.Request.Describe(&match.Description{
 			Method: http.MethodPost, URL: "http://" + domain + request.Path + r.history.PathEnding,
-			ClientAddress: addressOf(user, 0), Metadata: map[string]any{"route:name": request.Path},
-			Header: http.Header{"X-User": {userName(user)}, "X-Account": {userName(user)}, "User-Agent": {"Bot" + request.Path}},
+			ClientAddress: addressOf(user, 0), Metadata: map[string]any{"route:name": request.Path}, Header: header,
 		})
 		covered, err := e.Cover(set.Domain(domain))
 		r.must(err)
