@@ -77,7 +77,7 @@ func TestNetwork_EndsReachTheOtherSide(t *testing.T) {
 
 func TestNetwork_ThrottledReplicaLags(t *testing.T) {
 	t.Parallel()
-	s := labtest.NewSentinel(t, lab.Config{Proxied: true})
+	s := labtest.NewSentinel(t, lab.Config{Proxied: true, DownAfter: testTimeout}) // No stall of the proxies causes a failover.
 	slow, swift := s.Node("redis-1"), s.Node("redis-2")
 	// A report of what arrived takes 30 bytes a second, too.
 	if err := s.Network().Throttle(slow.Name(), 1000); err != nil {
