@@ -14,7 +14,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
@@ -74,7 +73,7 @@ func newReader(t *testing.T) *reader {
 	kit.Check(t, err)
 	r.supervise(t)
 	// A busy machine could miss the seconds of the failover, so that begins only when the page waits for its end.
-	r.setDownAfter(time.Hour)
+	labtest.SetDownAfter(t, r.sentinel, time.Hour)
 	kit.AwaitPage(t, r.Addresses.Console, "/", "Nothing needs you")
 	return r
 }
@@ -84,13 +83,6 @@ func (t *trial) supervise(tb testing.TB) {
 	ended := make(chan error, 1)
 	go func() { ended <- t.wait(tb.Context()) }()
 	tb.Cleanup(func() { kit.Check(tb, <-ended) })
-}
-
-func (r *reader) setDownAfter(d time.Duration) {
-	for _, s := range r.sentinel.Sentinels() {
-		set := s.Client().Do(r.t.Context(), "sentinel", "set", lab.MasterName, "down-after-milliseconds", d.Milliseconds())
-		kit.Check(r.t, set.Err())
-	}
 }
 
 func (r *reader) wantOutput(block string) {
@@ -133,7 +125,7 @@ func (r *reader) run(command string) (output string) {
 			return took < time.Second/2
 		})
 	case command == "breaker closed":
-		r.setDownAfter(downAfter)
+		labtest.SetDownAfter(r.t, r.sentinel, downAfter)
 		output = r.shell(command)
 	default:
 		output = r.shell(command)

@@ -65,11 +65,7 @@ func TestSentinel_PartitionIsolatesTheMaster(t *testing.T) {
 	}
 	promoted := awaitMaster(t, s, old)
 	// The proxies run in this process. If it stalls, that must not cause a second failover.
-	for _, n := range s.Sentinels() {
-		if err := n.Client().Do(ctx, "sentinel", "set", lab.MasterName, "down-after-milliseconds", testTimeout.Milliseconds()).Err(); err != nil {
-			t.Fatal(err)
-		}
-	}
+	labtest.SetDownAfter(t, s, testTimeout)
 	if view := s.Views(ctx)[alone]; view != old.Addr() {
 		t.Errorf("the minority's Sentinel names %s, want the old master %s", view, old.Addr())
 	}

@@ -115,6 +115,17 @@ func NewSentinel(t testing.TB, cfg lab.Config) *lab.Sentinel {
 	return launch(t, cfg, lab.StartSentinel)
 }
 
+// SetDownAfter changes down-after-milliseconds on every Sentinel of a running set.
+func SetDownAfter(t testing.TB, set *lab.Sentinel, d time.Duration) {
+	t.Helper()
+	for _, s := range set.Sentinels() {
+		reply := s.Client().Do(t.Context(), "sentinel", "set", lab.MasterName, "down-after-milliseconds", d.Milliseconds())
+		if err := reply.Err(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // NewCluster starts a Cluster, as NewSentinel starts its set.
 func NewCluster(t testing.TB, cfg lab.Config) *lab.Cluster {
 	t.Helper()

@@ -112,7 +112,8 @@ const swapAddresses = `pods=($(printf 'ratelimit-redis-%s\n' 0 1 2 | grep -v ` +
 	kubectl uncordon node-{1,2,3}`
 
 // awaitSentinels waits until each Sentinel can use the two others and both Redis replicas, and is not in TILT mode.
-// Both must follow the master: one that has missed a failover follows the old master until the Sentinels correct it.
+// It also waits until both Redis replicas follow the master, because one that has missed a failover follows the old
+// master until the Sentinels correct it.
 func (s *site) awaitSentinels(t *testing.T) {
 	t.Helper()
 	s.await(t, defineRedis+`[ "$(redis `+master+` info replication | grep -c state=online)" = 2 ]`)
