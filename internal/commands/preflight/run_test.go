@@ -387,9 +387,7 @@ func sentinelSet(t *testing.T) *lab.Sentinel {
 
 // losses ends nodes, one after the other.
 func losses(t *testing.T, set *lab.Sentinel, cfg preflight.Config) {
-	for _, n := range set.Sentinels() { // Or the others would notice a loss only after 5 s.
-		send(t, n, words("sentinel set mymaster down-after-milliseconds 2000"))
-	}
+	labtest.SetDownAfter(t, set, 2*time.Second) // Or the others would notice a loss only after 5 s.
 	t.Run("a Sentinel is lost", func(t *testing.T) {
 		if err := set.Node("sentinel-2").Kill(); err != nil {
 			t.Fatal(err)
