@@ -5,7 +5,6 @@ import (
 	"math"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -47,7 +46,7 @@ const (
 	actionNone             = 1 + iota
 	actionSpend            // Spend tokens, take a slot, or publish a term.
 	actionRefund           // Take tokens off the latest usage, or release a slot.
-	actionTimedRefund      // Take tokens off the charge at charged_at: see internal/bucket/charging.
+	actionTimedRefund      // Take tokens off the charge at charged_at: see limit.Limit.TimedRefund.
 	actionReturnPrefetched // Return the unused tokens of the prefetch at charged_at.
 	actionClear            // Release all slots.
 )
@@ -107,7 +106,7 @@ func appendBucket(b []byte, c *limit.Charge) []byte {
 }
 
 func operationOf(c *limit.Charge) byte {
-	switch c.Operation() {
+	switch c.Op {
 	case limit.Report, limit.Refund, limit.Release:
 		return operationEnd
 	case limit.Read:
@@ -151,9 +150,9 @@ func actionOf(c *limit.Charge, l *limit.Limit, signed int64) (action byte, amoun
 		return actionSpend, signed
 	case !countsTokens && signed < -limit.MaxTokens:
 		return actionClear, 0
-	case countsTokens && charging.IsTimedRefund(c):
+	case countsTokens && c.IsTimedRefund():
 		return actionTimedRefund, -signed
-	case countsTokens && charging.ReturnsPrefetched(c):
+	case countsTokens && c.ReturnsPrefetched():
 		return actionReturnPrefetched, -signed
 	default:
 		return actionRefund, -signed

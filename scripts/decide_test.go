@@ -12,7 +12,6 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/scripts"
@@ -21,7 +20,7 @@ import (
 )
 
 func charge(key string, l limit.Limit, cost int64) limit.Charge {
-	return limit.Charge{Key: key, Limits: []limit.Limit{l}, Cost: cost}
+	return limit.Charge{Op: storetest.SpendOrRefund(cost), Key: key, Limits: []limit.Limit{l}, Cost: cost}
 }
 
 // asked marks a request that is to be decided and not charged: its first charge has this key. There is no such bucket.
@@ -71,10 +70,10 @@ type model struct {
 	ttl    map[string]int64
 }
 
-// stored returns what scripts.ReadBucket must find in a bucket.
-func (m model) stored(key string) (all []scripts.Stored) {
+// stored returns what storetest.ReadBucket must find in a bucket.
+func (m model) stored(key string) (all []storetest.Stored) {
 	for _, s := range m.states[key] {
-		all = append(all, scripts.Stored{Algorithm: limit.Algorithm(s.Label.Kind % 8), State: s.State})
+		all = append(all, storetest.Stored{Algorithm: limit.Algorithm(s.Label.Kind % 8), State: s.State})
 	}
 	return all
 }
@@ -108,9 +107,9 @@ func (m model) decide(charges []limit.Charge, now int64) (results []limit.Result
 			s, mustStore := c.Advance(at, s, now)
 			changed = changed || mustStore && fits[i]
 			if charged && c.ChargedAt > 0 && c.Ahead == 0 {
-				s = charging.TimedRefund(l, s, now, -d.Amount, c.ChargedAt)
+				s = l.TimedRefund(s, now, -d.Amount, c.ChargedAt)
 			} else if charged && c.ChargedAt > 0 {
-				s = giveBack(l, s, now, limit.Charge{Cost: d.Amount, ChargedAt: c.ChargedAt})
+				s = giveBack(l, s, now, limit.Charge{Op: limit.Refund, Cost: d.Amount, ChargedAt: c.ChargedAt})
 			} else if charged {
 				s = c.Apply(at, s, now)
 				if !fits[i] {
@@ -285,7 +284,7 @@ func TestDecide_FollowsTheModel(t *testing.T) {
 				charges = []limit.Charge{back}
 				refunded++
 			case random.IntN(5) == 0:
-				charges = append([]limit.Charge{{Key: asked}}, charges...)
+				charges = append([]limit.Charge{{Op: limit.Spend, Key: asked}}, charges...)
 			}
 			requests = append(requests, charges)
 		}
@@ -405,13 +404,13 @@ func storedState(t *testing.T, client *redis.Client, key string) (limit.State, l
 	return all[0].State, all[0].Algorithm
 }
 
-func storedAll(t *testing.T, client *redis.Client, key string) []scripts.Stored {
+func storedAll(t *testing.T, client *redis.Client, key string) []storetest.Stored {
 	t.Helper()
 	value, err := client.Get(t.Context(), key).Result()
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := scripts.ReadBucket(value)
+	all := storetest.ReadBucket(value)
 	if all == nil {
 		t.Fatalf("%s holds %x, want a bucket", key, value)
 	}

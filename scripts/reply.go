@@ -86,3 +86,12 @@ func cutTime(reply string) (results string, now int64) {
 	end := len(reply) - timeSize
 	return reply[:end], readNumber(reply[end:])
 }
+
+// readNumber reads seven bytes, big endian.
+func readNumber(s string) int64 {
+	return int64(s[0])<<48 | int64(s[1])<<40 | int64(s[2])<<32 | int64(s[3])<<24 |
+		int64(s[4])<<16 | int64(s[5])<<8 | int64(s[6])
+}
+
+// readSigned reads a number that can be negative.
+func readSigned(s string) int64 { return readNumber(s) << 8 >> 8 }

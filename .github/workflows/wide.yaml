@@ -37,7 +37,7 @@ jobs:
         with: {fetch-depth: 0, persist-credentials: false} # The tests of upgrades build the released commits.
       - uses: actions/setup-go@v7
         with: {go-version: "1.26", check-latest: true, cache-dependency-path: "**/go.sum"}
-      - if: contains(fromJSON('["contour", "kubernetes", "subchart"]'), matrix.step)
+      - if: contains(fromJSON('["pods", "contour", "kubernetes", "subchart"]'), matrix.step)
         uses: mamba-org/setup-micromamba@v2
       # In a user namespace of a test, root has no privilege over the files of the runner.
       - run: mkdir -p ~/.cache ~/go && chmod a+rx ~ && chmod -R a+rwX . ~/.cache ~/go

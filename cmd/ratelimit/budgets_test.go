@@ -12,7 +12,7 @@ func TestServe_TellsOfUsageThatIsNotCharged(t *testing.T) {
 	t.Parallel()
 	f := deskWithRedis(t, `{domain: shop, policies: [{endpoint_id: chat, cost: {response_header: x-tokens},
 		token_bucket: {rate: 600000/min}, fail_mode: fail_closed}]}`)
-	f.replicas[0].awaitLog(t, map[string]any{"level": "warn", "message": "a small burst forgives reported usage"})
+	f.replicas[0].awaitLog(t, map[string]any{"level": "warn", "message": "a policy file has a mistake"})
 	for range 20 {
 		for _, end := range []string{`"usage": 1`, `"status": 500`, `"status": 200`} {
 			var verdict struct{ Receipt string }
@@ -26,7 +26,7 @@ func TestServe_TellsOfUsageThatIsNotCharged(t *testing.T) {
 	f.shows("/", nil, "Write burst: 600000", "chat in shop: 50% of the recent successful responses (20 of 40) have ended without response_header x-tokens")
 }
 
-func TestCheck_OnlyNotesABurstThatForgivesUsage(t *testing.T) {
+func TestCheck_OnlyNotesAnOverrideThatForgivesUsage(t *testing.T) {
 	t.Parallel()
 	budget := func(bucket string, overrides int, rate string) string {
 		text := "domain: shop\npolicies:\n- {endpoint_id: chat, per: {k: {header: k}}, fail_mode: fail_closed,\n" +
@@ -41,7 +41,6 @@ func TestCheck_OnlyNotesABurstThatForgivesUsage(t *testing.T) {
 	}
 	const chosen = "{rate: 10000/min, burst: 2000}"
 	for want, file := range map[string]string{
-		"10000/min has a burst of 167":     budget("{rate: 10000/min}", 0, ""),
 		"override of chat has a burst of ": budget(chosen, 1, "1000/min"),
 		"(also in 2 later overrides)":      budget(chosen, 12, "1000/min"),
 	} {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log"
 	"net"
 	"net/http"
@@ -62,15 +63,13 @@ func (c *consoleCmd) Run(s *streams, env environment) error {
 	defer stop()
 	cfg := console.Config{Read: console.Replicas(c.Replicas), Policies: func() *policy.Set { return nil }}
 	if hasPolicies {
-		source, err := policy.NewSourceOf(limitFiles(), c.Policies, nil)
-		if err == nil {
-			err = source.Load()
-		}
+		source, err := loadForConsole(s, c.Policies)
 		if err != nil {
 			return fmt.Errorf("--policies: %w", err)
 		}
 		go source.Watch(ctx)
-		cfg.Policies, cfg.Files = source.Current, console.PolicyFiles{Format: limitFiles(), Paths: c.Policies}
+		cfg.Policies = source.Current
+		cfg.Files = console.PolicyFiles{Format: limitFiles(), Paths: c.Policies, Status: source.Status}
 	}
 	if c.Names != "" {
 		if cfg.Names, err = console.OpenNames(c.Names); err != nil {
@@ -97,6 +96,22 @@ func (c *consoleCmd) Run(s *streams, env environment) error {
 	}
 	defer stopReports()
 	return c.serve(ctx, s, console.New(cfg))
+}
+
+// loadForConsole accepts files with errors, because the console is needed most after a bad edit.
+func loadForConsole(s *streams, paths []string) (*policy.Source, error) {
+	source, err := policy.NewSourceOf(limitFiles(), paths, nil)
+	if err != nil {
+		return nil, err
+	}
+	err = source.Load()
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
+		return nil, err
+	} else if err != nil {
+		fmt.Fprintf(s.err, "warning: --policies: look-ups and names wait until these errors are corrected:\n%v\n", err)
+		source.Reload() // It loads the other domains.
+	}
+	return source, nil
 }
 
 // reportProblems gives the log and Prometheus the problems of the first page, until stop is called.

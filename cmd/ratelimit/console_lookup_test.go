@@ -74,7 +74,7 @@ func (f *fleet) looksUp(client string, texts ...string) (page string) {
 
 // printed returns the text to copy that has a word, and "" if there is none.
 func printed(page, word string) string {
-	for _, found := range regexp.MustCompile(`(?s)<pre tabindex="0">(.*?)</pre>`).FindAllStringSubmatch(page, -1) {
+	for _, found := range regexp.MustCompile(`(?s)<pre tabindex="0">\n?(.*?)</pre>`).FindAllStringSubmatch(page, -1) {
 		if text := html.UnescapeString(found[1]); strings.Contains(text, word) {
 			return text
 		}
@@ -96,6 +96,22 @@ const (
 	acme      = `"x-tenant": "acme"`
 )
 
+// redisTopologies start a Redis of each kind, and return its URL and the servers that have its data.
+var redisTopologies = map[string]func(*testing.T) (url string, nodes []*lab.Node){
+	"one Redis": func(t *testing.T) (string, []*lab.Node) {
+		server := labtest.NewServer(t, lab.Config{})
+		return server.URL(), []*lab.Node{server.Node}
+	},
+	"Sentinel": func(t *testing.T) (string, []*lab.Node) {
+		set := labtest.NewSentinel(t, lab.Config{Replicas: lab.None, Sentinels: 1})
+		return set.URL(), set.Data()
+	},
+	"Cluster": func(t *testing.T) (string, []*lab.Node) {
+		set := labtest.NewCluster(t, lab.Config{Replicas: lab.None})
+		return set.URL(), set.Data()
+	},
+}
+
 func TestLookup_DecidesLikeAReplicaAndWritesNothing(t *testing.T) {
 	t.Parallel()
 	const policies = `{domain: shop, policies: [
@@ -107,20 +123,7 @@ func TestLookup_DecidesLikeAReplicaAndWritesNothing(t *testing.T) {
 		{endpoint_id: small, match: {path: /quota}, quota: true, sliding_window: {limit: 1, window: 24h}, ` + perTenant + `},
 		{endpoint_id: large, match: {path: /quota}, quota: true, sliding_window: {limit: 2, window: 24h}, ` + perTenant + `},
 		{endpoint_id: all, match: {}, running: {limit: 50, for_at_most: 1h}, sliding_window: {limit: 1000, window: 24h}, fail_mode: fail_closed}]}`
-	for name, start := range map[string]func(*testing.T) (url string, nodes []*lab.Node){
-		"one Redis": func(t *testing.T) (string, []*lab.Node) {
-			server := labtest.NewServer(t, lab.Config{})
-			return server.URL(), []*lab.Node{server.Node}
-		},
-		"Sentinel": func(t *testing.T) (string, []*lab.Node) {
-			set := labtest.NewSentinel(t, lab.Config{Replicas: lab.None, Sentinels: 1})
-			return set.URL(), set.Data()
-		},
-		"Cluster": func(t *testing.T) (string, []*lab.Node) {
-			set := labtest.NewCluster(t, lab.Config{Replicas: lab.None})
-			return set.URL(), set.Data()
-		},
-	} {
+	for name, start := range redisTopologies {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			address, nodes := start(t)

@@ -191,7 +191,7 @@ func TestConsole_LooksUpAClient(t *testing.T) {
 		{url.Values{"client": {"2001:db8::99/128"}}, []string{"is denied by login"}},
 		{url.Values{"client": {"2001:db8::/48"}}, []string{"login", "Not checked: the buckets of the addresses in 2001:db8::/48"}},
 		{url.Values{"client": {"Acme Inc"}}, []string{"Acme Inc is denied by ocr", "Replace VALUE"}},
-		{url.Values{"client": {"acme plan=pro"}}, []string{"This cannot be looked up"}},
+		{url.Values{"client": {"acme plan=pro"}}, []string{"acme plan=pro is denied by ocr"}},
 		{url.Values{"client": {"tenant=acme, plan=pro"}}, []string{"This cannot be looked up"}},
 		{url.Values{"client": {"tenant=Initech"}}, []string{"This cannot be looked up"}},
 		{url.Values{"client": {"abuser"}}, []string{"It is on a denylist.", "Edit the override at", "mesh.yaml:18"}},
@@ -238,9 +238,9 @@ func TestConsole_RemediesWork(t *testing.T) {
 	f := newFleet(t, 1, "", "--redis-key-prefix=it's:")
 	f.send(21, "/ocr", tenant, 0)
 	form := url.Values{"client": {tenant}}
-	texts := regexp.MustCompile(`(?s)<pre tabindex="0">(.*?)</pre>`).FindAllStringSubmatch(f.shows("/lookup", form, "is denied by ocr"), -1)
+	texts := regexp.MustCompile(`(?s)<pre tabindex="0">\n(.*?)</pre>`).FindAllStringSubmatch(f.shows("/lookup", form, "is denied by ocr"), -1)
 	kit.Write(t, filepath.Join(f.dir, "zz-incident.yaml"), html.UnescapeString(texts[0][1]))
-	f.shows("/lookup", form, "is within its limits", "20 of 40", "20 of 180", "0 of 6", "zz-incident.yaml:3, until")
+	f.shows("/lookup", form, "is within its limits", "20 of 40", "20 of 180", "0 of 6", "zz-incident.yaml:4, until")
 
 	shell := exec.CommandContext(t.Context(), "sh", "-c", `ratelimit() { "$program" "$@"; }; `+html.UnescapeString(texts[1][1]))
 	shell.Env = append(program(), "program="+os.Args[0], "policies="+f.dir, "redis="+f.redis)

@@ -86,9 +86,9 @@ func serveFlags(parser *kong.Kong) (names []string) {
 	return names
 }
 
-// ignoredFlags returns a warning if the arguments of drop-in mode have flags. Obeying them would switch on one that an
-// earlier release has ignored, and rejecting them would stop a deployment. It names only flags of serve, because any
-// other word may be a secret.
+// ignoredFlags returns a warning if the arguments of drop-in mode have flags. envoyproxy/ratelimit ignores its
+// arguments, so rejecting them would stop a deployment. It names only flags of serve, because any other word may be a
+// secret.
 func ignoredFlags(parser *kong.Kong, args []string, names variables.Names) []server.Warning {
 	if !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
 		return nil
@@ -121,7 +121,7 @@ func limitFiles() dropin.Either {
 
 // loadLimits loads files for a tool, and prints the warnings that the service would log.
 func loadLimits(s *streams, format policy.Format, paths []string) (*policy.Set, error) {
-	set, err := policy.LoadAs(format, paths...)
+	set, err := policy.Load(format, paths...)
 	if err != nil {
 		return nil, err
 	}

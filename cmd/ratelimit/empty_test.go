@@ -184,3 +184,23 @@ func TestServe_RejectsAUnixSocketWithoutAPath(t *testing.T) {
 		}
 	}
 }
+
+func TestServe_RefusesAnEmptyRedisOrTokenFile(t *testing.T) {
+	serve := []string{"serve", "--policies", policyFile(t, mesh), "--grpc", "127.0.0.1:0", "--admin", "127.0.0.1:0"}
+	for variable, flag := range map[string]string{"RATELIMIT_REDIS": "--redis", "RATELIMIT_HTTP_TOKEN_FILE": "--http-token-file"} {
+		t.Run(variable, func(t *testing.T) {
+			refuses := func(flags ...string) {
+				got := ratelimit(t, slices.Concat(serve, flags)...)
+				if got.code != exitUsage || !strings.Contains(got.errOut, variable+": is empty") {
+					t.Errorf("%v: exit code %d, stderr %q", flags, got.code, got.errOut)
+				}
+			}
+			refuses("--http", "127.0.0.1:0", flag+"=")
+			t.Setenv(variable, "")
+			refuses("--http", "127.0.0.1:0")
+		})
+	}
+	// Here neither has an effect.
+	startServe(t, []string{"RATELIMIT_REDIS=", "RATELIMIT_HTTP_TOKEN_FILE="},
+		"--policies", policyFile(t, mesh), "--redis", "redis://"+deadAddress(t))
+}

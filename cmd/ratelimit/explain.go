@@ -7,6 +7,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/explain/describe"
 	"github.com/honestlimit/ratelimit/internal/explain/lookup"
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -59,7 +60,9 @@ func (c *explainCmd) Run(s *streams) error {
 	descriptor, err := describe.ParseDescriptor(c.Entries)
 	var request *match.Description
 	if lookup.IsRequest(c.Entries) {
-		request, err = c.request(c.Entries[0], c.Entries[1])
+		request, err = c.request(c.Entries)
+	} else {
+		err = errors.Join(err, c.refuseAll())
 	}
 	if err != nil {
 		return &usageError{command: "explain", err: err}
@@ -97,14 +100,14 @@ func (c *explainCmd) print(s *streams, e *describe.Explanation, set *policy.Set,
 	if set != nil {
 		fmt.Fprint(s.err, loadingLines(s.err, set))
 	}
-	_, err := fmt.Fprint(s.out, e)
+	_, err := fmt.Fprint(s.out, e.WithSecrets())
 	s.printUnchecked(e.Unchecked...)
 	return err
 }
 
 // loadValidTeams loads policies for a look-up, which the errors of a team must not prevent for all others.
 func loadValidTeams(s *streams, paths []string) (*policy.Set, error) {
-	set, err := policy.LoadAs(limitFiles(), paths...)
+	set, err := policy.Load(limitFiles(), paths...)
 	if set == nil || err == nil {
 		return set, err
 	}
@@ -123,8 +126,8 @@ func (c *domainFlags) choose(set *policy.Set) (*policy.Domain, error) {
 	}
 	domain := set.Domain(c.Domain)
 	if domain == nil {
-		return nil, fmt.Errorf("--domain: %q is not configured, so all its requests are allowed. Configured: %s",
-			c.Domain, strings.Join(set.Domains(), ", "))
+		return nil, fmt.Errorf("--domain: %q is not configured, so %s. Configured: %s",
+			c.Domain, proxies.WithoutDomain, strings.Join(set.Domains(), ", "))
 	}
 	return domain, nil
 }

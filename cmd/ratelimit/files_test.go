@@ -43,7 +43,7 @@ func TestInput_IsReadOrReported(t *testing.T) {
 		"two paths":        {fileTree{"a,b": ownLimits, "c": mesh}, "explain --policies @a,b --policies @c a=1", 1, "mesh, shop"},
 		"one file twice":   {fileTree{"a.yaml": ownLimits}, "check @ @a.yaml", 0, "a.yaml:3"},
 		"JSON":             {fileTree{"a.yaml": ownLimits, "b.json": "{}"}, "check @", 0, "b.json: the file is not read"},
-		"subdirectory":     {fileTree{"a.yaml": ownLimits, "b/c.yaml": mesh}, "check @", 0, "b: subdirectories are not"},
+		"subdirectory":     {fileTree{"a.yaml": ownLimits, "b/c.yaml": mesh}, "check @", 1, "b: subdirectories are not"},
 		"ConfigMap":        {fileTree{"a": block("---\n" + ownLimits)}, "check @a", 0, "a:8)"},
 		"ConfigMap error":  {fileTree{"a": block(ownLimits + "colour: red")}, "check @a", 1, "a:8:5: unknown key"},
 		"ConfigMap key":    {fileTree{"a": block(ownLimits)}, "check @a", 0, `a:3:3: "notes" is not read`},

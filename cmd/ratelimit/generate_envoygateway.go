@@ -2,11 +2,10 @@ package main
 
 import (
 	"fmt"
-	"io"
-	"os"
 
 	"github.com/alecthomas/kong"
 
+	"github.com/honestlimit/ratelimit/internal/base/textfile"
 	"github.com/honestlimit/ratelimit/internal/commands/generate"
 )
 
@@ -62,12 +61,7 @@ func (c *generateEnvoyGatewayCmd) write(g *generate.Generator) (string, error) {
 
 func readManifests(name string) ([]byte, error) {
 	const maxSize = 16 << 20
-	file, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	content, err := io.ReadAll(io.LimitReader(file, maxSize+1))
+	content, err := textfile.Read(name, maxSize)
 	if len(content) > maxSize {
 		return nil, fmt.Errorf("%s is larger than %d MiB: split it", name, maxSize>>20)
 	}

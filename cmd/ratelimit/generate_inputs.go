@@ -4,13 +4,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// This file keeps --output from damaging the inputs of generate.
+// This file keeps --output from damaging the inputs of generate, or a file that was meant to be one.
 
 // checkOutputIsNoPolicyFile returns an error if --output would replace a file of --policies or of a team, or add one.
 // Set is nil if the policies could not be loaded.
@@ -60,4 +61,25 @@ func (c *sourceFlags) checkOutputIsNot(inputs []string) error {
 		}
 	}
 	return nil
+}
+
+// listeners matches the text of a bootstrap or an LDS file. It needs no valid YAML, so it also matches a template.
+var listeners = regexp.MustCompile(`(?m)(^|[{,])\s*["']?(listeners|lds_config)["']?\s*:|\.listener\.v3\.Listener\b`)
+
+// checkOutputHasNoListeners returns an error if --output would replace a configuration of Envoy. The user has then
+// forgotten --into. No flag accepts that, because the file would be lost.
+func (c *sourceFlags) checkOutputHasNoListeners() error {
+	if old, err := os.Stat(c.Output); err != nil || !old.Mode().IsRegular() || isStream(c.Output) {
+		return nil //nolint:nilerr // Nothing is replaced, and writeOutput reports any error.
+	}
+	content, err := os.ReadFile(c.Output)
+	switch {
+	case err != nil:
+		return fmt.Errorf("--output: %w. It may have listeners, so it is not replaced: remove it, or name another file", err)
+	case listeners.Match(content):
+		return fmt.Errorf("--output: %s has listeners, which would be lost: add --into %[1]s to insert the generated parts. "+
+			"To get only those parts, name another file, or remove this one first", c.Output)
+	default:
+		return nil
+	}
 }

@@ -28,9 +28,7 @@ func textOfFile(t *testing.T, path string) string {
 }
 
 func TestGenerate_OutputIsReplacedOnlyOnSuccess(t *testing.T) {
-	gateway := kit.TempFile(t, "gateway.yaml", "{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, "+
-		"metadata: {name: eg, namespace: shop}, "+
-		"spec: {gatewayClassName: eg, listeners: [{name: http, protocol: HTTP, port: 80}]}}")
+	gateway := gatewayFile(t, "")
 	for _, target := range [][]string{
 		{"envoy", "--service", "127.0.0.1:8081"},
 		{"istio"},
@@ -180,7 +178,7 @@ func TestGenerate_NamesTheDomainsThatItLeavesOut(t *testing.T) {
 	}
 }
 
-func TestGenerate_OutputWithoutIntoKeepsACopyOfListeners(t *testing.T) {
+func TestGenerate_OutputWithoutIntoSparesListeners(t *testing.T) {
 	bootstrap := kit.Bootstrap("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3")
 	for name, original := range map[string]string{
 		"a bootstrap": bootstrap,
@@ -190,38 +188,14 @@ func TestGenerate_OutputWithoutIntoKeepsACopyOfListeners(t *testing.T) {
 		"LDS":         "resources:\n- '@type': type.googleapis.com/envoy.config.listener.v3.Listener\n  name: edge\n",
 	} {
 		path := kit.TempFile(t, "envoy.yaml", original)
-		backup := path + ".ratelimit-backup"
-		kit.Check(t, os.Chmod(path, 0o640))
-		got := generateEnvoy(t, shopPolicy, "--output", path, "--into", "")
-		if got.code != 0 || !strings.Contains(got.errOut, "A copy is in "+backup+". ") || !strings.Contains(got.errOut, "--into "+backup) ||
-			textOfFile(t, path) != generateEnvoy(t, shopPolicy).out {
-			t.Fatalf("%s: %+v", name, got)
-		}
-		if got = generateEnvoy(t, shopPolicy, "--output", path); got.code != 0 || strings.Contains(got.errOut, backup) {
-			t.Errorf("%s, the second time: %+v", name, got)
-		}
-		if info, err := os.Stat(backup); err != nil || info.Mode() != 0o640 || textOfFile(t, backup) != original {
-			t.Errorf("%s: the copy is %v: %v", name, info, err)
-		}
-
-		kit.Check(t, os.WriteFile(path, []byte(original+"\n"), 0o640))
-		got = generateEnvoy(t, shopPolicy, "--output", path)
-		if !strings.Contains(got.errOut, "in place of an earlier one") || textOfFile(t, backup) != original+"\n" {
-			t.Errorf("%s, after an edit: %+v", name, got)
+		got := generateEnvoy(t, shopPolicy, "--output", path, "--into", "", "--despite-mistakes")
+		if got.code != exitFault || !strings.Contains(got.errOut, "add --into "+path) || textOfFile(t, path) != original {
+			t.Errorf("%s: %+v", name, got)
 		}
 	}
-}
-
-func TestGenerate_OutputIsNotReplacedIfTheCopyFails(t *testing.T) {
-	original := kit.Bootstrap("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3")
-	path := kit.TempFile(t, "envoy.yaml", original)
-	kit.Check(t, os.Mkdir(path+".ratelimit-backup", 0o755))
-	got := generateEnvoy(t, shopPolicy, "--output", path)
-	if got.code != exitFault || !strings.Contains(got.errOut, "is not replaced") || textOfFile(t, path) != original {
-		t.Errorf("%+v", got)
-	}
-	if files, _ := os.ReadDir(filepath.Dir(path)); len(files) != 2 {
-		t.Errorf("it leaves %v", files)
+	path := kit.TempFile(t, "parts.yaml", generateEnvoy(t, shopPolicy).out)
+	if got := generateEnvoy(t, shopPolicy, "--output", path); got.code != 0 {
+		t.Errorf("its own output: %+v", got)
 	}
 }
 

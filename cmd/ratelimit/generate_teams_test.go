@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 )
@@ -44,10 +44,10 @@ func TestGenerate_NamesTheTeamThatIsInTheWayAndCanSkipIt(t *testing.T) {
 }
 
 func TestGenerate_AProxyWithoutATeamIsStale(t *testing.T) {
-	set, err := policy.Load(withTeams(t, hourly("a", 1, 5, "x-own"), hourly("b", 1, 5, "x-key")))
+	set, err := policy.Load(policy.Own, withTeams(t, hourly("a", 1, 5, "x-own"), hourly("b", 1, 5, "x-key")))
 	kit.Check(t, err)
 	d := set.Domain("mesh")
-	if m := proxies.NewManifest(proxies.WithoutTeams(d, "a"), time.Now()); m.Hash == proxies.Hash(d) || !m.Compare(d, time.Now()).HasOldOutageRules {
+	if m := manifest.New(manifest.WithoutTeams(d, "a"), time.Now()); m.Hash == manifest.Hash(d) || !m.Compare(d, time.Now()).HasOldOutageRules {
 		t.Errorf("the service would take this proxy for a current one: %+v", m)
 	}
 }

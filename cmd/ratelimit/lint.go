@@ -12,6 +12,7 @@ type lintCmd struct {
 	Policies []string      `sep:"none" placeholder:"PATH" help:"The --policies of the service, or files of envoyproxy/ratelimit. Without them, only Envoy's side is checked. Repeatable."`
 	Budget   time.Duration `default:"20ms" help:"The --budget of the service."`
 	reportFlags
+	mistakeFlag
 
 	Files []string `arg:"" name:"FILE" help:"Envoy's bootstrap, /config_dump, a ConfigMap, an Istio EnvoyFilter, or the output of ratelimit generate or egctl config envoy-proxy. Several files are checked as one configuration."`
 }
@@ -33,7 +34,7 @@ func (c *lintCmd) Run(s *streams) error {
 	if err := between("--budget", c.Budget, time.Millisecond, 24*time.Hour); err != nil {
 		return &usageError{command: "lint", err: err}
 	}
-	cfg := lint.Config{Files: c.Files, Budget: c.Budget}
+	cfg := lint.Config{Files: c.Files, Budget: c.Budget, AcceptsMistakes: c.DespiteMistakes}
 	if cmp.Or(c.Policies...) != "" {
 		var err error
 		if cfg.Policies, err = loadLimits(s, limitFiles(), c.Policies); err != nil {

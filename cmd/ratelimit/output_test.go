@@ -67,9 +67,9 @@ func onTerminal(t *testing.T, args ...string) result {
 	return result{code: code, out: string(out)}
 }
 
-func TestCheck_KeepsAWarningOnOneLineInAPipe(t *testing.T) {
+func TestCheck_KeepsAMistakeOnOneLineInAPipe(t *testing.T) {
 	got := ratelimit(t, "check", policyFile(t, "{domain: d, policies: [{endpoint_id: a, match: {path: '/users/:id/export'}, always: deny}]}"))
-	if !regexp.MustCompile(`(?m)^warning: .*/users/\{id\}/export"$`).MatchString(got.out) {
+	if !regexp.MustCompile(`(?m)^mistake: .*/users/\{id\}/export".* before the text$`).MatchString(got.errOut) {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -140,7 +140,7 @@ policies:
 	for _, file := range append(files, everyKeyFiles(t)...) {
 		explain := []string{"explain", "--policies", file}
 		for _, args := range [][]string{
-			{"check", file},
+			{"check", "--despite-mistakes", file},
 			append(explain, "POST", "http://host-1.example.com/a"),
 			append(explain, "GET", "/api", "--claim", "org=acme", "--claim", "plan=pro"),
 			append(explain, "k=v"),
@@ -219,14 +219,14 @@ func mustPrintJSON(t *testing.T, code int, want string, args ...string) {
 
 func TestCheck_JSONKeepsItsFields(t *testing.T) {
 	t.Chdir(filepath.Dir(policyFile(t, shop)))
-	mustPrintJSON(t, 0, `{"valid": true, "errors": [],
+	mustPrintJSON(t, 1, `{"valid": true, "errors": [], "warnings": [],
 		"not_checked": [`+shopNeeds+`, "whether your proxies enforce these policies. ratelimit lint checks that"],
 		"domains": [{"name": "shop", "version": "HASH", "overrides": 2, "expired_overrides": 0, "policies": [
 			{`+fmt.Sprintf(shopAPI, 1000)+`},
 			{"endpoint_id": "old", "file": "mesh.yaml", "line": 14, "policy_version": 1, "always": "deny", "limits": [],
 				"descriptor": [{"key": "endpoint_id", "value": "old"}], "match": [{"path": "/old/:id"}]}]}],
-		"warnings": [{"file": "mesh.yaml", "line": 14,
-			"message": "old: /old/:id is compared as text. For a parameter, write \"/old/{id}\""}]}`, "check", "mesh.yaml")
+		"mistakes": [{"file": "mesh.yaml", "line": 14, "column": 38, "message": "old: /old/:id is compared as text, so it `+
+		`matches only a path with that colon. For a parameter, write \"/old/{id}\". To confirm, write !!str before the text"}]}`, "check", "mesh.yaml")
 }
 
 func TestExplain_JSONKeepsItsFields(t *testing.T) {
@@ -256,7 +256,7 @@ func TestExplain_JSONKeepsItsFields(t *testing.T) {
 		"not_checked": ["the other policies and lists for the client's requests. To check them, describe a request, `+
 		`like GET /path, in place of KEY=VALUE"], `+rest+`}`, append(explain, "user=ann")...)
 	mustPrintJSON(t, 1, `{"matched": false, "matches": [], "misses": [], "warnings": [], "errors": [
-		{"message": "--domain: \"edge\" is not configured, so all its requests are allowed. Configured: shop"}]}`,
+		{"message": "--domain: \"edge\" is not configured, so the HTTP API answers 400, generated filters apply their outage rules, with 503 for fail_closed, and other filters limit nothing. Configured: shop"}]}`,
 		append(explain, "--domain", "edge", "user=ann")...)
 }
 

@@ -8,4 +8,4 @@ import (
 )
 
 // copyOwner does nothing on systems whose files have no numeric owner.
-func copyOwner(*os.File, fs.FileInfo) {}
+func copyOwner(*os.File, fs.FileInfo) (hasGroup bool) { return true }

@@ -7,10 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
-	"syscall"
 	"testing"
 	"time"
 )
@@ -36,26 +33,14 @@ func BenchmarkReplay(b *testing.B) {
 		"per: {client: client_address}, sliding_window: {limit: 100, window: 1h}, fail_mode: fail_open}]}"), 0o600); err != nil {
 		b.Fatal(err)
 	}
-	measure := func(name string, args ...string) (cpuSeconds, mebibytes float64) {
-		cmd, began := exec.CommandContext(b.Context(), name, args...), time.Now()
-		cmd.Env = append(os.Environ(), program()...)
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			b.Fatalf("%s: %v\n%s", name, err, out)
-		}
-		state := cmd.ProcessState
-		first, _, _ := strings.Cut(string(out), "\n")
-		cpu := state.UserTime() + state.SystemTime()
-		b.Logf("%s: %v of CPU, %v elapsed: %s", filepath.Base(name), cpu, time.Since(began), first)
-		return cpu.Seconds(), float64(state.SysUsage().(*syscall.Rusage).Maxrss) / 1024
-	}
 	writeIstioLog(b, log, *replayLines/10)
-	tenth, _ := measure(os.Args[0], "replay", "--policies", policies, log)
+	tenth := measure(b, os.Args[0], "replay", "--policies", policies, log)
 	writeIstioLog(b, log, *replayLines)
-	whole, memory := measure(os.Args[0], "replay", "--policies", policies, log)
+	whole := measure(b, os.Args[0], "replay", "--policies", policies, log)
 	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(memory, "peak-MiB")
-	b.ReportMetric(whole/tenth/10, "growth")
+	b.ReportMetric(whole.cpuSeconds, "CPU-s")
+	b.ReportMetric(whole.mebibytes, "peak-MiB")
+	b.ReportMetric(whole.cpuSeconds/tenth.cpuSeconds/10, "growth")
 }
 
 // writeIstioLog writes 125 requests per second of 100,000 addresses, in the order of their ends. Every tenth request

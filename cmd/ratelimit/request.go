@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/explain/lookup"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
@@ -16,12 +17,14 @@ type requestFlags struct {
 	MTLSIdentity  string            `env:"-" name:"mtls-identity" placeholder:"URI" help:"Identity in the client's certificate."`
 }
 
-func (f *requestFlags) isSet() bool {
-	return len(f.Header)+len(f.Claim)+len(f.Metadata) > 0 || f.ClientAddress+f.MTLSIdentity != ""
+// refuseAll is for arguments that are a descriptor, which the flags would not change.
+func (f *requestFlags) refuseAll() error {
+	isSet := len(f.Header)+len(f.Claim)+len(f.Metadata) > 0 || f.ClientAddress+f.MTLSIdentity != ""
+	return refuse(isSet, "the flags that describe a request need a method and a URL in place of KEY=VALUE")
 }
 
-func (f *requestFlags) request(method, url string) (*match.Description, error) {
-	return (*lookup.Fields)(f).Describe(method, url)
+func (f *requestFlags) request(args []string) (*match.Description, error) {
+	return (*lookup.Fields)(f).DescribeLine(strings.Join(args, " "))
 }
 
 // printUnchecked tells what a command has left out of its answer.

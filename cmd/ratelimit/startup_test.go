@@ -111,9 +111,9 @@ func TestStartup_PassesWithoutRedis(t *testing.T) {
 	silent := kit.Redis(t)
 	silent.Freeze()
 	loading := labtest.NewFake(t, func([]string) string { return "-LOADING Redis is loading the dataset in memory\r\n" })
-	var all []*service
+	all := []*service{startServe(t, nil, "--policies", policyFile(t, mesh))}
 	for _, url := range []string{
-		"", "redis://" + deadAddress(t), silent.URL(), loading.URL(),
+		"redis://" + deadAddress(t), silent.URL(), loading.URL(),
 		"sentinel://" + deadAddress(t) + "/" + lab.MasterName, "cluster://" + deadAddress(t),
 	} {
 		all = append(all, startServe(t, nil, "--policies", policyFile(t, mesh), "--redis="+url))

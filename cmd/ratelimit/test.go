@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/honestlimit/ratelimit/internal/commands/policytest"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -47,7 +49,7 @@ type testReport struct {
 // Run runs the tests, unless a file is invalid.
 func (c *testCmd) Run(s *streams) error {
 	var tests []policytest.Test
-	set, invalid := policy.LoadAs(limitFiles(), c.Policies...)
+	set, invalid := policy.Load(limitFiles(), c.Policies...)
 	if invalid == nil {
 		tests, invalid = policytest.Load(set, c.Files...)
 	}
@@ -60,7 +62,7 @@ func (c *testCmd) Run(s *streams) error {
 		stop()
 		pacing.Wait()
 	}
-	err, total := s.wrapError(invalid), counted(len(tests), "test", "tests")
+	err, total := s.wrapError(invalid), english.Plural(len(tests), "test", "")
 	if failed := results.Failed(); failed > 0 {
 		err = fmt.Errorf("%d of %s failed", failed, total)
 	}
@@ -69,6 +71,7 @@ func (c *testCmd) Run(s *streams) error {
 	}
 	if set != nil {
 		fmt.Fprint(s.err, loadingLines(s.err, set))
+		printMistakes(s, set.Mistakes())
 	}
 	text := results.String()
 	if err == nil {

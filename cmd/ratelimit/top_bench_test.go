@@ -4,9 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"net/http"
-	"os/exec"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/honestlimit/ratelimit/test/lib/kit"
@@ -33,22 +31,21 @@ func BenchmarkTop_AMillionNames(b *testing.B) {
 				strings.NewReader(`{"domain": "d", "request": {"method": "GET", "url": "/", "headers": {"x-tenant": "t-0765432"}}}`))
 			kit.Check(b, err)
 			kit.Check(b, reply.Body.Close())
-			measure := func(binary string) (cpuSeconds, mebibytes float64) {
-				cmd := exec.CommandContext(b.Context(), binary, "top", "--policies", policies, "--names", file, service.Admin)
-				if out, err := cmd.CombinedOutput(); err != nil || strings.Count(string(out), "Company 0765432") != count {
-					b.Fatalf("%v\n%s", err, out)
+			top := func(binary string) measurement {
+				m := measure(b, binary, "top", "--policies", policies, "--names", file, service.Admin)
+				if strings.Count(m.out, "Company 0765432") != count {
+					b.Fatal(m.out)
 				}
-				state := cmd.ProcessState
-				return (state.UserTime() + state.SystemTime()).Seconds(), float64(state.SysUsage().(*syscall.Rusage).Maxrss) / 1024
+				return m
 			}
-			cpu, memory := measure(kit.Binary(b))
+			this := top(kit.Binary(b))
 			b.ReportMetric(0, "ns/op")
-			b.ReportMetric(cpu, "cpu-s")
-			b.ReportMetric(memory, "peak-MiB")
+			b.ReportMetric(this.cpuSeconds, "cpu-s")
+			b.ReportMetric(this.mebibytes, "peak-MiB")
 			if *topAgainst != "" {
-				otherCPU, otherMemory := measure(*topAgainst)
-				b.ReportMetric(cpu/otherCPU, "cpu-ratio")
-				b.ReportMetric(memory/otherMemory, "memory-ratio")
+				other := top(*topAgainst)
+				b.ReportMetric(this.cpuSeconds/other.cpuSeconds, "cpu-ratio")
+				b.ReportMetric(this.mebibytes/other.mebibytes, "memory-ratio")
 			}
 		})
 	}

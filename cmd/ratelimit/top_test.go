@@ -96,7 +96,7 @@ policies:
   - {endpoint_id: c, descriptor: [{key: tenant, value: big}], token_bucket: {rate: 1/s}, fail_mode: fail_closed}
   - {endpoint_id: d, per: {tenant: client_address}, token_bucket: {rate: 1/s}, fail_mode: fail_closed}
 `)
-	set, err := policy.LoadAs(policy.Own, policies)
+	set, err := policy.Load(policy.Own, policies)
 	if err != nil {
 		t.Fatal(err)
 	}

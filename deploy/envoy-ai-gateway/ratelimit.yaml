@@ -21,7 +21,7 @@ spec:
       containers:
       - name: ratelimit
         # This image is not published. Replace it with your own: see the project's docs/install/kubernetes.md.
-        image: ghcr.io/honestlimit/ratelimit:0.16.0
+        image: ghcr.io/honestlimit/ratelimit:0.17.0
         env:
         - {name: REDIS_URL, value: "redis.redis-system.svc.cluster.local:6379"}
         - {name: CONFIG_TYPE, value: GRPC_XDS_SOTW}

@@ -2,7 +2,7 @@
 global:
   images:
     # This image is not published. Replace it with your own: see the project's docs/install/kubernetes.md.
-    ratelimit: {image: "ghcr.io/honestlimit/ratelimit:0.16.0"}
+    ratelimit: {image: "ghcr.io/honestlimit/ratelimit:0.17.0"}
 config:
   envoyGateway:
     rateLimit:

@@ -11,8 +11,8 @@ import (
 	"github.com/rs/zerolog"
 	"google.golang.org/grpc/peer"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
@@ -28,7 +28,7 @@ func TestObserve_AllocatesNothingForACurrentProxy(t *testing.T) {
 	}
 	domain := s.Current().Domain("mesh")
 	ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)}})
-	e := &evaluator.Evaluation{Request: match.Request{Generated: proxies.Hash(domain)}}
+	e := &evaluator.Evaluation{Request: match.Request{Generated: manifest.Hash(domain)}}
 	if n := testing.AllocsPerRun(100, func() { s.observe(ctx, domain, e) }); n > 0 {
 		t.Errorf("a call allocates %v times", n)
 	}

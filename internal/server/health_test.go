@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
@@ -54,9 +54,9 @@ func TestHealth_OnlyAReplicaThatWasReadyIsDegradedWhileItDrains(t *testing.T) {
 		header   string
 		want     string
 	}{
-		{true, proxies.DegradedHeader, "SERVING [draining]"},
+		{true, manifest.DegradedHeader, "SERVING [draining]"},
 		{true, "other", "NOT_SERVING []"},
-		{false, proxies.DegradedHeader, "NOT_SERVING []"},
+		{false, manifest.DegradedHeader, "NOT_SERVING []"},
 	} {
 		h := newHealth(t)
 		h.server.setReady(c.wasReady)
@@ -70,17 +70,17 @@ func TestHealth_AReplicaWithoutRedisIsDegradedOnlyForGeneratedClusters(t *testin
 	synctest.Test(t, func(t *testing.T) {
 		asked, canDecide := 0, false
 		h.server.store.canDecide = func() bool { asked++; return canDecide }
-		h.want(t, "NOT_SERVING []", proxies.DegradedHeader, "true")
+		h.want(t, "NOT_SERVING []", manifest.DegradedHeader, "true")
 		h.server.setReady(true)
 		h.want(t, "SERVING []")
-		h.want(t, "SERVING [no_redis]", proxies.DegradedHeader, "true")
-		h.want(t, "SERVING [no_redis]", proxies.DegradedHeader, "0.25s")
+		h.want(t, "SERVING [no_redis]", manifest.DegradedHeader, "true")
+		h.want(t, "SERVING [no_redis]", manifest.DegradedHeader, "0.25s")
 		if asked != 1 {
 			t.Errorf("checks at the same time have asked the store %d times", asked)
 		}
 		canDecide = true
-		time.Sleep(proxies.CheckInterval)
-		h.want(t, "SERVING []", proxies.DegradedHeader, "true")
+		time.Sleep(manifest.CheckInterval)
+		h.want(t, "SERVING []", manifest.DegradedHeader, "true")
 	})
 }
 
@@ -105,7 +105,7 @@ func TestHealth_AReplicaWhoseBreakerFlapsIsDegradedForAWhileAndSaysSo(t *testing
 			{10 * time.Second, "SERVING []", ""},
 		} {
 			time.Sleep(step.after)
-			h.want(t, step.health, proxies.DegradedHeader, "true")
+			h.want(t, step.health, manifest.DegradedHeader, "true")
 			kinds := ""
 			for _, p := range h.server.statePage(h.server.history.Recent()).Problems {
 				kinds += p.Kind
@@ -122,12 +122,12 @@ func TestHealth_ADrainAfterFlapsEndsByFailingTheChecksOfProxies(t *testing.T) {
 	h := newHealth(t)
 	h.flap()
 	h.server.isDraining.Store(true)
-	h.want(t, "SERVING [draining]", proxies.DegradedHeader, "true")
+	h.want(t, "SERVING [draining]", manifest.DegradedHeader, "true")
 	if !h.server.mustLeave.Load() {
 		t.Fatal("the replica would close its port while proxies still call it")
 	}
 	h.server.isLeaving.Store(true)
-	h.want(t, "NOT_SERVING []", proxies.DegradedHeader, "true")
+	h.want(t, "NOT_SERVING []", manifest.DegradedHeader, "true")
 }
 
 func TestHealth_ADrainWithoutRedisEndsByFailingTheChecksOfProxies(t *testing.T) {
@@ -160,7 +160,7 @@ func TestHealth_ADrainWithoutRedisEndsByFailingTheChecksOfProxies(t *testing.T) 
 				for _, letter := range c.want {
 					time.Sleep(second / 2)
 					h.want(t, map[rune]string{'d': "SERVING [draining]", 'x': "NOT_SERVING []"}[letter],
-						proxies.DegradedHeader, c.header)
+						manifest.DegradedHeader, c.header)
 					time.Sleep(second / 2)
 				}
 				if got, want := <-took, time.Duration(len(c.want))*second; got != want {
@@ -189,9 +189,9 @@ func TestHealth_ALeavingReplicaClosesOnlyTheDirectChecksOfProxies(t *testing.T) 
 		headers []string
 		want    string
 	}{
-		{[]string{proxies.DegradedHeader, "true"}, "UNKNOWN Unavailable"},
-		{[]string{proxies.DegradedHeader, "true", "x-forwarded-proto", "http"}, "SERVING OK"},
-		{[]string{proxies.DegradedHeader, "0.25s"}, "UNKNOWN Unavailable"},
+		{[]string{manifest.DegradedHeader, "true"}, "UNKNOWN Unavailable"},
+		{[]string{manifest.DegradedHeader, "true", "x-forwarded-proto", "http"}, "SERVING OK"},
+		{[]string{manifest.DegradedHeader, "0.25s"}, "UNKNOWN Unavailable"},
 		{nil, "NOT_SERVING OK"},
 	} {
 		conn, err := grpc.NewClient(port.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -228,11 +228,11 @@ func TestHealth_ASlowReplicaIsDegradedUnlessItIsOverloaded(t *testing.T) {
 		h.isOverloaded = func() bool { return c.isOverloaded }
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h.want(t, well, proxies.DegradedHeader, c.timeout, proxies.NameHeader, "far")
+				h.want(t, well, manifest.DegradedHeader, c.timeout, manifest.NameHeader, "far")
 				for i, took := range c.roundTrips {
-					time.Sleep(proxies.CheckInterval + took)
-					h.want(t, map[byte]string{'.': well, 's': slow}[c.want[i]], proxies.DegradedHeader, c.timeout, proxies.NameHeader, "far")
-					h.want(t, well, proxies.DegradedHeader, "0.45s", proxies.NameHeader, "patient")
+					time.Sleep(manifest.CheckInterval + took)
+					h.want(t, map[byte]string{'.': well, 's': slow}[c.want[i]], manifest.DegradedHeader, c.timeout, manifest.NameHeader, "far")
+					h.want(t, well, manifest.DegradedHeader, "0.45s", manifest.NameHeader, "patient")
 				}
 			})
 		})

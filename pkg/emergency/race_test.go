@@ -3,6 +3,7 @@ package emergency
 import (
 	"testing"
 
+	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -11,9 +12,9 @@ import (
 func TestPay_LosingARaceGivesEverythingBack(t *testing.T) {
 	rate := limit.Rate{Micro: 2 * limit.Micro, Period: limit.Micro}
 	buckets := map[name]*bucket{{id: "first"}: newBucket(rate), {id: "last"}: newBucket(rate)}
-	charges := []limit.Charge{
-		{Cost: 1, Endpoint: &limit.Endpoint{ID: "first"}},
-		{Cost: 1, Endpoint: &limit.Endpoint{ID: "last"}},
+	charges := []failure.FallbackCharge{
+		{Charge: limit.Charge{Op: limit.Spend, Cost: 1, Endpoint: &limit.Endpoint{ID: "first"}}},
+		{Charge: limit.Charge{Op: limit.Spend, Cost: 1, Endpoint: &limit.Endpoint{ID: "last"}}},
 	}
 	if !buckets[name{id: "last"}].spend(0, 2) {
 		t.Fatal("a full bucket denied")

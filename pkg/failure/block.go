@@ -2,6 +2,7 @@ package failure
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"time"
 
@@ -23,7 +24,7 @@ type blockCheck struct {
 func (p *Plan) addChecks() {
 	p.checks = p.checks[:0]
 	for i, op := range p.Operations {
-		if op.Block.Key != "" && op.needsStore() && op.Operation() == limit.Spend {
+		if op.Block.Key != "" && op.needsStore() && op.Op == limit.Spend {
 			check := op.Block.Spend(0, 0, limit.IfAdmitted)
 			check.Shadow = op.Shadow
 			p.checks = append(p.checks, blockCheck{Operation{Charge: check}, i})
@@ -35,15 +36,12 @@ func (p *Plan) addChecks() {
 	}
 }
 
-// starter makes the charge that starts a block, in the store or in the fallback limiter. It returns false if it cannot.
-type starter func(c limit.Charge, inFallback bool) (limit.Result, bool)
-
 // applyBlocks takes a decision about p.all, starts the blocks that it calls for, and returns the decision about
 // p.Operations. There, a block appears as a denial by the rate limits that lasts as long as the block.
-func (p *Plan) applyBlocks(d Decision, start starter) Decision {
+func (g *Guard) applyBlocks(ctx context.Context, p *Plan, d Decision) Decision {
 	if d.Cause == CauseNone {
 		for i := range p.checks {
-			p.checks[i].apply(p.Operations[p.checks[i].index], start)
+			g.applyBlock(ctx, p, &p.checks[i])
 		}
 		return combine(p.Operations)
 	}
@@ -52,20 +50,22 @@ func (p *Plan) applyBlocks(d Decision, start starter) Decision {
 		check := &p.checks[i]
 		op := p.Operations[check.index]
 		// All keys share a fallback rate, so its denial must not block this key.
-		if isDeniedByFallback && d.Governing == check.index && hasOwnFallback(op.Endpoint) && !op.awaitsRefund {
-			d.RetryAfter = max(d.RetryAfter, check.start(start, true))
+		if isDeniedByFallback && d.Governing == check.index && op.Endpoint.HasOwnFallback() && !op.awaitsRefund {
+			started := g.failMode([]FallbackCharge{{Charge: check.start()}}, CauseNone)
+			d.RetryAfter = max(d.RetryAfter, check.length(started.Allowed, started.RetryAfter))
 		}
 	}
 	d.Governing, d.ShadowGoverning = p.operationFor(d.Governing), p.operationFor(d.ShadowGoverning)
 	return d
 }
 
-// apply starts the block if the rate limits of op have denied it, and denies op if its key is blocked.
-func (check *blockCheck) apply(op *Operation, start starter) {
-	wait := check.Result.RetryAfter
+// applyBlock starts the block if the rate limits have denied the operation of a check, and denies that operation if its
+// key is blocked.
+func (g *Guard) applyBlock(ctx context.Context, p *Plan, check *blockCheck) {
+	op, wait := p.Operations[check.index], check.Result.RetryAfter
 	isOverLimit := !op.Result.Allowed && op.Result.RetryAfter != limit.Never && !op.awaitsRefund
 	if check.Result.Allowed && isOverLimit {
-		wait = check.start(start, false)
+		wait = g.startBlock(ctx, p, check)
 	}
 	if wait > 0 {
 		wait = max(wait, op.Result.RetryAfter)
@@ -86,16 +86,35 @@ func blockedLimit(op *Operation) int {
 	return slices.Index(op.Limits, smallest)
 }
 
-// start returns how long the key is blocked, which is less than block_for if another request was faster.
-func (check *blockCheck) start(start starter, inFallback bool) time.Duration {
-	switch result, ok := start(check.Bucket().Spend(1, 1, limit.IfAdmitted), inFallback); {
-	case !ok: // The next denial tries again.
-		return 0
-	case result.Allowed:
-		return check.Limits[0].Window()
-	default:
-		return result.RetryAfter
+// startBlock starts a block in the store, and returns its length. If that fails, it returns 0, and the next denial
+// tries again.
+func (g *Guard) startBlock(ctx context.Context, p *Plan, check *blockCheck) time.Duration {
+	// The block must also start if the client does not wait for its denial. But it must not delay the denial.
+	detached := context.WithoutCancel(ctx)
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		detached, cancel = context.WithDeadline(detached, deadline)
+		defer cancel()
 	}
+	results := make([]limit.Result, 1)
+	cause := g.askStore(detached, p, []limit.Charge{check.start()}, results)
+	p.conclude(mayBeServed) // A block that starts after the timeout stays.
+	if cause != CauseNone {
+		return 0
+	}
+	return check.length(results[0].Allowed, results[0].RetryAfter)
+}
+
+// start returns the charge that starts the block.
+func (check *blockCheck) start() limit.Charge { return check.Bucket().Spend(1, 1, limit.IfAdmitted) }
+
+// length returns how long the key is blocked, by the result of that charge. It is less than block_for if another
+// request was faster.
+func (check *blockCheck) length(hasStarted bool, retryAfter time.Duration) time.Duration {
+	if hasStarted {
+		return check.Limits[0].Window()
+	}
+	return retryAfter
 }
 
 // operationFor turns an index of p.all into one of p.Operations.

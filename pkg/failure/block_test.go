@@ -24,8 +24,8 @@ func TestOutage_ADenialByTheFallbackRateStartsNoBlock(t *testing.T) {
 		for i, wait := range []time.Duration{0, time.Second, 0} {
 			var p failure.Plan
 			p.Add(tokens.Spend(1, 1, limit.IfAdmitted)).Block = limit.Bucket{
-				Key: "a:block", Limits: []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}, Endpoint: open,
-			}
+				Limits: []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}, Endpoint: open,
+			}.AsBlockFor("a")
 			if d := guard.Execute(t.Context(), &p); d.Allowed != (wait == 0) || d.RetryAfter != wait {
 				t.Errorf("request %d gets %+v, want a wait of %v", i+1, d, wait)
 			}

@@ -12,7 +12,7 @@ import (
 )
 
 // twoChecks are charges whose outcome matters, so that Unanswered makes a copy.
-var twoChecks = []limit.Charge{{Key: "a", Cost: 1}, {Key: "b", Cost: 1}}
+var twoChecks = []limit.Charge{{Op: limit.Spend, Key: "a", Cost: 1}, {Op: limit.Spend, Key: "b", Cost: 1}}
 
 type anySplitter struct{ Splitter }
 

@@ -10,7 +10,7 @@ import (
 // The results of a call combine by three rules:
 //
 //   - If an ordinary bucket has no room, the request is denied. The longest wait counts.
-//   - Quotas are alternatives. They deny only if each limit.Charge.QuotaGroup has one that denies, and then the group
+//   - Quotas are alternatives. They deny only if each Operation.QuotaGroup has one that denies, and then the group
 //     that has room first counts. A quota without a group is a group by itself.
 //   - Shadow policies never change the decision. The decision only notes what they would have decided.
 
@@ -26,6 +26,10 @@ func combine(ops []*Operation) Decision {
 	}
 	return d
 }
+
+// Summarize is for a fallback limiter. It makes one decision of the results of the operations, among which those in
+// shadow mode count like all others.
+func (p *Plan) Summarize() Decision { return tally(p.Operations, isAny) }
 
 func isEnforced(op *Operation) bool { return !op.Shadow }
 

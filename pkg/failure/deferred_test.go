@@ -19,16 +19,16 @@ func TestGuard_ChargesDeferredReports(t *testing.T) {
 		away    time.Duration
 		limit   limit.Limit
 		charged int64
-		want    failure.LateStats
+		want    failure.DeferredStats
 	}{
-		"a short outage":            {3 * time.Second, limit.NewSlidingWindow(900, time.Second), 210, failure.LateStats{Made: 20}},
-		"beyond a short window":     {11 * time.Second, limit.NewSlidingWindow(900, time.Second), 0, failure.LateStats{Lost: 20}},
-		"within a long window":      {9 * time.Minute, limit.NewSlidingWindow(900, 24*time.Hour), 210, failure.LateStats{Made: 20}},
-		"under a sixteenth of it":   {224 * time.Second, limit.NewSlidingWindow(900, time.Hour), 210, failure.LateStats{Made: 20}},
-		"over a sixteenth of it":    {226 * time.Second, limit.NewSlidingWindow(900, time.Hour), 0, failure.LateStats{Lost: 20}},
-		"into the next fixed one":   {61 * time.Second, limit.NewFixedWindow(900, time.Minute), 0, failure.LateStats{Lost: 20}},
-		"within a fixed one":        {50 * time.Second, limit.NewFixedWindow(900, time.Minute), 210, failure.LateStats{Made: 20}},
-		"for more than ten minutes": {11 * time.Minute, limit.NewSlidingWindow(900, 24*time.Hour), 0, failure.LateStats{Lost: 20}},
+		"a short outage":            {3 * time.Second, limit.NewSlidingWindow(900, time.Second), 210, failure.DeferredStats{Made: 20}},
+		"beyond a short window":     {11 * time.Second, limit.NewSlidingWindow(900, time.Second), 0, failure.DeferredStats{Lost: 20}},
+		"within a long window":      {9 * time.Minute, limit.NewSlidingWindow(900, 24*time.Hour), 210, failure.DeferredStats{Made: 20}},
+		"under a sixteenth of it":   {224 * time.Second, limit.NewSlidingWindow(900, time.Hour), 210, failure.DeferredStats{Made: 20}},
+		"over a sixteenth of it":    {226 * time.Second, limit.NewSlidingWindow(900, time.Hour), 0, failure.DeferredStats{Lost: 20}},
+		"into the next fixed one":   {61 * time.Second, limit.NewFixedWindow(900, time.Minute), 0, failure.DeferredStats{Lost: 20}},
+		"within a fixed one":        {50 * time.Second, limit.NewFixedWindow(900, time.Minute), 210, failure.DeferredStats{Made: 20}},
+		"for more than ten minutes": {11 * time.Minute, limit.NewSlidingWindow(900, 24*time.Hour), 0, failure.DeferredStats{Lost: 20}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -51,13 +51,13 @@ func TestGuard_ChargesDeferredReports(t *testing.T) {
 				go func() { guard.Run(ctx); close(done) }()
 				for cost := range int64(20) {
 					report := charges(open)
-					report[0].Cost, report[0].MaxCost, report[0].Charging = cost+1, 0, limit.AfterResponse
+					report[0] = report[0].Bucket().Report(cost + 1)
 					report[0].Limits = []limit.Limit{c.limit}
 					decide(t.Context(), guard, report)
 				}
 				decide(t.Context(), guard, charges(open)) // an ordinary request, which the emergency limiter has counted
 				time.Sleep(c.away + 5*time.Second)
-				if got := guard.Late(); got != c.want || charged.Load() != c.charged {
+				if got := guard.Deferred(); got != c.want || charged.Load() != c.charged {
 					t.Errorf("%+v, and %d tokens were charged; want %+v and %d", got, charged.Load(), c.want, c.charged)
 				}
 				stop()
@@ -77,15 +77,17 @@ func TestGuard_JudgesADeferredReportForEachLimit(t *testing.T) {
 		away         time.Duration
 		isResettable bool
 		isUnanswered bool // The store waits for a reply throughout the outage.
+		isUnsent     bool // The caller has no time left, so the guard does not ask the store.
 		charged      [3]int64
-		want         failure.LateStats
+		want         failure.DeferredStats
 	}{
-		"young enough for all":    {away: 19 * time.Second, charged: [3]int64{7, 7, 7}, want: failure.LateStats{Made: 1}},
-		"too old for the rate":    {away: 21 * time.Second, charged: [3]int64{0, 7, 7}, want: failure.LateStats{Made: 1, Partial: 1}},
-		"and the fixed window":    {away: 61 * time.Second, charged: [3]int64{0, 0, 7}, want: failure.LateStats{Made: 1, Partial: 1}},
-		"aged without a reply":    {away: 61 * time.Second, isUnanswered: true, charged: [3]int64{0, 0, 7}, want: failure.LateStats{Made: 1, Partial: 1}},
-		"resettable, and young":   {away: 9 * time.Second, isResettable: true, charged: [3]int64{7, 7, 7}, want: failure.LateStats{Made: 1}},
-		"resettable, and too old": {away: 11 * time.Second, isResettable: true, want: failure.LateStats{Lost: 1}},
+		"young enough for all":    {away: 19 * time.Second, charged: [3]int64{7, 7, 7}, want: failure.DeferredStats{Made: 1}},
+		"too old for the rate":    {away: 21 * time.Second, charged: [3]int64{0, 7, 7}, want: failure.DeferredStats{Made: 1, Partial: 1}},
+		"and the fixed window":    {away: 61 * time.Second, charged: [3]int64{0, 0, 7}, want: failure.DeferredStats{Made: 1, Partial: 1}},
+		"aged without a reply":    {away: 61 * time.Second, isUnanswered: true, charged: [3]int64{0, 0, 7}, want: failure.DeferredStats{Made: 1, Partial: 1}},
+		"resettable, and young":   {away: 9 * time.Second, isResettable: true, charged: [3]int64{7, 7, 7}, want: failure.DeferredStats{Made: 1}},
+		"resettable, and too old": {away: 11 * time.Second, isResettable: true, want: failure.DeferredStats{Lost: 1}},
+		"resettable, and unsent":  {away: 11 * time.Second, isResettable: true, isUnsent: true, want: failure.DeferredStats{Lost: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -109,13 +111,19 @@ func TestGuard_JudgesADeferredReportForEachLimit(t *testing.T) {
 				var running sync.WaitGroup
 				ctx, stop := context.WithCancel(t.Context())
 				running.Go(func() { guard.Run(ctx) })
-				report := limit.Bucket{Key: "k", Limits: limits, Endpoint: open}.Report(7)
-				report.IsResettable = c.isResettable
-				decide(t.Context(), guard, []limit.Charge{report})
+				var p failure.Plan
+				p.Add(limit.Bucket{Key: "k", Limits: limits, Endpoint: open}.Report(7)).IsResettable = c.isResettable
+				timeout := time.Second
+				if c.isUnsent {
+					timeout = time.Millisecond
+				}
+				request, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				guard.Execute(request, &p)
 				time.Sleep(c.away + time.Second)
 				stop()
 				running.Wait()
-				if got := guard.Late(); got != c.want || charged != c.charged {
+				if got := guard.Deferred(); got != c.want || charged != c.charged {
 					t.Errorf("%+v, and the limits were charged %v; want %+v and %v", got, charged, c.want, c.charged)
 				}
 			})
@@ -153,7 +161,7 @@ func TestGuard_EndsTheReservationOfAnOldReport(t *testing.T) {
 		time.Sleep(time.Minute + time.Second)
 		stop()
 		running.Wait()
-		if got, want := guard.Late(), (failure.LateStats{Made: 2, Partial: 1}); got != want || ended != 5 {
+		if got, want := guard.Deferred(), (failure.DeferredStats{Made: 2, Partial: 1}); got != want || ended != 5 {
 			t.Errorf("%+v, and %d reserved tokens were freed; want %+v and 5", got, ended, want)
 		}
 	})
@@ -171,7 +179,7 @@ func TestGuard_Shadow(t *testing.T) {
 		return d
 	}
 	tooDear := tried
-	tooDear.Cost = tooDear.MaxCost + 1
+	tooDear.Cost = 11
 	away := failure.Decision{Reason: failure.RedisConnectionError, Cause: failure.CauseDial, Allowed: true}
 	for name, c := range map[string]struct {
 		charges []limit.Charge
@@ -200,7 +208,7 @@ func TestGuard_Shadow(t *testing.T) {
 				}
 				call.Finish()
 			}), nil, 0, failure.GuardConfig{})
-			if got := decide(t.Context(), g, c.charges); got != c.want {
+			if got := decideUpTo(t.Context(), g, 10, c.charges); got != c.want {
 				t.Errorf("decision = %+v, want %+v", got, c.want)
 			}
 		})
@@ -210,7 +218,9 @@ func TestGuard_Shadow(t *testing.T) {
 // A policy that admits everything needs neither the store nor a token.
 func TestGuard_Exempt(t *testing.T) {
 	g, _ := newGuard(t, storeFunc(func(*failure.Call) { t.Error("the store was asked") }), nil, 0, failure.GuardConfig{})
-	got := decide(t.Context(), g, []limit.Charge{{Endpoint: closed}})
+	var p failure.Plan
+	p.Add(limit.Charge{Op: limit.Spend, Endpoint: closed}).Fixed = failure.CauseExempt
+	got := g.Execute(t.Context(), &p)
 	if want := (failure.Decision{Reason: failure.Allowed, Cause: failure.CauseExempt, Allowed: true}); got != want {
 		t.Errorf("decision = %+v, want %+v", got, want)
 	}
@@ -249,7 +259,9 @@ func TestGuard_EndsRunningRequestsLater(t *testing.T) {
 				go func() { guard.Run(ctx); close(done) }()
 				request := charges(closed)
 				request[0].Limits = []limit.Limit{{Algorithm: limit.Running, Capacity: 3, Period: 60 * limit.Micro}}
-				request[0].Cost, request[0].Request = c.cost, 7
+				if request[0] = request[0].Bucket().Acquire(7); c.cost < 0 {
+					request[0] = request[0].Inverse()
+				}
 				decide(t.Context(), guard, request)
 				time.Sleep(2 * time.Minute)
 				stop()
@@ -277,7 +289,7 @@ func TestGuard_EndsRunningRequestsInTheEmergencyLimiter(t *testing.T) {
 			guard, meter := newGuard(t, storeFunc(c.answer), nil, 1, failure.GuardConfig{})
 			request := charges(c.endpoint)
 			request[0].Limits = []limit.Limit{{Algorithm: limit.Running, Capacity: 3, Period: 60 * limit.Micro}}
-			request[0].Cost, request[0].Request = -1, 7
+			request[0] = request[0].Bucket().Release(7)
 			decide(t.Context(), guard, request)
 			if got := meter.asked.Load(); got != c.want {
 				t.Errorf("the end was told %d times, want %d", got, c.want)

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -25,6 +24,12 @@ const (
 	minRunningWithPeers = 20
 	// peersFor is how long an end that belongs to another fallback limiter shows that ends stray.
 	peersFor = 10 * time.Minute
+)
+
+// These are appended to the key of a bucket, and never reach the store.
+const (
+	estimatesSuffix = ":estimates" // the places of running requests
+	creditsSuffix   = ":credits"
 )
 
 // replica tells this guard from those of other processes.
@@ -56,15 +61,10 @@ func (g *Guard) noteReservations(p *Plan) {
 	}
 }
 
-// hasOwnFallback tells whether the fallback limiter applies the limits of an endpoint, and not a fallback rate.
-func hasOwnFallback(e *limit.Endpoint) bool {
-	return e.FailMode == limit.FailOpen && e.Fallback == limit.Rate{}
-}
-
 // isCountedAsRunning tells whether the fallback limiter counts the requests that make the reservation of op.
 func (op *Operation) isCountedAsRunning() bool {
 	countsCost := func(l limit.Limit) bool { return !l.CountsRequests }
-	return hasOwnFallback(op.Endpoint) && slices.ContainsFunc(op.Limits, countsCost)
+	return op.Endpoint.HasOwnFallback() && slices.ContainsFunc(op.Limits, countsCost)
 }
 
 // places returns the bucket of the fallback limiter that has this suffix: the running requests of op, or the credits.
@@ -73,7 +73,7 @@ func (g *Guard) places(op *Operation, keySuffix string) limit.Bucket {
 	if g.replica.hasPeers() {
 		least = minRunningWithPeers
 	}
-	b := limit.Bucket{Key: op.Key + keySuffix, Endpoint: op.Endpoint}
+	b := limit.Bucket{Key: op.Key + keySuffix, Kind: limit.KindPlaces, Endpoint: op.Endpoint}
 	for _, l := range op.Limits {
 		if r := &op.Reservation; !l.CountsRequests {
 			size := min(max(least*r.Tokens, l.Tokens()), limit.MaxCapacity)
@@ -86,7 +86,7 @@ func (g *Guard) places(op *Operation, keySuffix string) limit.Bucket {
 // limitsBelow returns how many limits of such a bucket count less than so many tokens.
 func (g *Guard) limitsBelow(b limit.Bucket, tokens int64) (n int) {
 	for i, l := range b.Limits {
-		if _, _, isBelow := g.emergency.Take([]limit.Charge{b.Read(i).WithNeed(l.Tokens() - tokens + 1)}); isBelow {
+		if _, isBelow := g.askFallback(b.Read(i).WithNeed(l.Tokens() - tokens + 1)); isBelow {
 			n++
 		}
 	}
@@ -97,11 +97,11 @@ func (g *Guard) limitsBelow(b limit.Bucket, tokens int64) (n int) {
 func (g *Guard) freePlace(op *Operation) {
 	g.replica.counting.Lock()
 	defer g.replica.counting.Unlock()
-	running, tokens := g.places(op, stored.EstimatesSuffix), op.Reservation.Tokens
+	running, tokens := g.places(op, estimatesSuffix), op.Reservation.Tokens
 	if g.replica.hasPeers() && g.limitsBelow(running, 1) == len(running.Limits) {
-		g.tellFallback(g.places(op, stored.CreditsSuffix).Spend(0, tokens, limit.IfAdmitted))
+		g.askFallback(g.places(op, creditsSuffix).Spend(0, tokens, limit.IfAdmitted))
 	} else {
-		g.tellFallback(running.Refund(tokens))
+		g.askFallback(running.Refund(tokens))
 	}
 }
 
@@ -112,60 +112,87 @@ func (g *Guard) useCredit(op *Operation) {
 	}
 	g.replica.counting.Lock()
 	defer g.replica.counting.Unlock()
-	if credits, tokens := g.places(op, stored.CreditsSuffix), op.Reservation.Tokens; g.limitsBelow(credits, tokens) == 0 {
-		g.emergency.Take([]limit.Charge{credits.Refund(tokens), g.places(op, stored.EstimatesSuffix).Refund(tokens)})
+	if credits, tokens := g.places(op, creditsSuffix), op.Reservation.Tokens; g.limitsBelow(credits, tokens) == 0 {
+		running := g.places(op, estimatesSuffix)
+		g.emergency.Take([]FallbackCharge{{Charge: credits.Refund(tokens)}, {Charge: running.Refund(tokens)}})
 	}
 }
 
-// fallbackBatch is a batch for the fallback limiter. It has a charge for each operation, and then the reservations:
-// one more charge for each operation that counts as a running request.
+// fallbackBatch is like a batch, for the fallback limiter. It has a charge for each operation, and then the
+// reservations: one more charge for each operation that counts as a running request.
 type fallbackBatch struct {
-	*batch
+	operations       []*Operation
+	charges          []FallbackCharge
 	firstReservation int
 }
 
-func (b fallbackBatch) isReservation(i int) bool { return i >= b.firstReservation }
+func (b *fallbackBatch) add(op *Operation, c FallbackCharge) {
+	b.operations, b.charges = append(b.operations, op), append(b.charges, c)
+}
+
+func (b *fallbackBatch) emptied() fallbackBatch {
+	return fallbackBatch{operations: emptied(b.operations), charges: emptied(b.charges)}
+}
+
+func (b *fallbackBatch) isReservation(i int) bool { return i >= b.firstReservation }
 
 // checks returns the charges without the reservations.
-func (b fallbackBatch) checks() []limit.Charge { return b.charges[:b.firstReservation] }
+func (b *fallbackBatch) checks() []FallbackCharge { return b.charges[:b.firstReservation] }
 
 // reserving returns the operations that have a reservation.
-func (b fallbackBatch) reserving() []*Operation { return b.operations[b.firstReservation:] }
+func (b *fallbackBatch) reserving() []*Operation { return b.operations[b.firstReservation:] }
 
-// newFallbackBatch turns the estimates of a batch into checks, and appends the reservations.
-func (g *Guard) newFallbackBatch(b *batch) fallbackBatch {
-	firstReservation := len(b.charges)
-	for i, op := range b.operations {
-		if op.Operation() == limit.Refund && op.ChargedAt != 0 {
-			b.charges[i].Cost = 0 // The store has charged these tokens, so here the refund would erase other usage.
-		}
-		if !op.reserves() || !hasOwnFallback(op.Endpoint) {
+// chooseForFallback returns the batch of the chosen operations. It is valid until the next call.
+func (g *Guard) chooseForFallback(p *Plan, chosen func(*Operation) bool) *fallbackBatch {
+	p.fallback = p.fallback.emptied()
+	b := &p.fallback
+	for _, op := range p.all {
+		if !chosen(op) {
 			continue
 		}
-		b.charges[i] = op.WithNeed(op.Cost)
+		c := FallbackCharge{op.Charge, op.QuotaGroup}
+		if op.Endpoint.HasOwnFallback() { // It has the same queue for max_delay as the store.
+			c.Charge = c.WithQueue(op.MaxDelay, op.CanWait)
+		}
+		b.add(op, c)
+	}
+	g.addPlaces(b)
+	return b
+}
+
+// addPlaces turns the estimates of a batch into checks, and appends the reservations.
+func (g *Guard) addPlaces(b *fallbackBatch) {
+	b.firstReservation = len(b.charges)
+	for i, op := range b.operations {
+		if op.Op == limit.Refund && op.ChargedAt != 0 {
+			b.charges[i].Cost = 0 // The store has charged these tokens, so here the refund would erase other usage.
+		}
+		if !op.reserves() || !op.Endpoint.HasOwnFallback() {
+			continue
+		}
+		b.charges[i].Charge = op.WithNeed(op.Cost)
 		b.charges[i].Cost = 0
 		if !op.isCountedAsRunning() {
 			continue
 		}
-		place := g.places(op, stored.EstimatesSuffix).Spend(0, op.Reservation.Tokens, limit.IfAdmitted)
+		place := FallbackCharge{Charge: g.places(op, estimatesSuffix).Spend(0, op.Reservation.Tokens, limit.IfAdmitted)}
 		if op.Quota { // A quota without a free place is exhausted, and another one can still allow the request.
 			place.Quota, place.QuotaGroup = true, cmp.Or(op.QuotaGroup, op.Key)
 			b.charges[i].QuotaGroup = place.QuotaGroup
 		}
 		b.add(op, place)
 	}
-	return fallbackBatch{b, firstReservation}
 }
 
 // waitForUsage returns how long a denied request must wait for usage alone, and at least briefRetry. The fallback
 // limiter's own answer can be too long among quotas: it assumes that each estimate stays until its reservation expires.
-func (g *Guard) waitForUsage(charges []limit.Charge) time.Duration {
-	var reads []limit.Charge
+func (g *Guard) waitForUsage(charges []FallbackCharge) time.Duration {
+	var reads []FallbackCharge
 	for _, c := range charges {
-		if hasOwnFallback(c.Endpoint) && c.Operation() == limit.Spend {
+		if c.Endpoint.HasOwnFallback() && c.Op == limit.Spend {
 			read := c.Bucket().Read().WithNeed(c.Need())
-			read.Quota, read.QuotaGroup = c.Quota, c.QuotaGroup
-			reads = append(reads, read)
+			read.Quota = c.Quota
+			reads = append(reads, FallbackCharge{read, c.QuotaGroup})
 		}
 	}
 	wait, _, _ := g.emergency.Take(reads)

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -14,7 +13,7 @@ import (
 // did.
 func (g *Guard) Execute(ctx context.Context, p *Plan) Decision { return g.executor.Execute(ctx, p) }
 
-// Use wraps the decisions of Execute and Decide, for example to count or log them. The Executor that wrap returns must
+// Use wraps the decisions of Execute, for example to count or log them. The Executor that wrap returns must
 // call next. Use must be called before the first request.
 func (g *Guard) Use(wrap func(next Executor) Executor) { g.executor = wrap(g.executor) }
 
@@ -38,23 +37,7 @@ func (g *Guard) executeWithBlocks(ctx context.Context, p *Plan) Decision {
 	if len(p.checks) == 0 {
 		return d
 	}
-	return p.applyBlocks(d, func(c limit.Charge, inFallback bool) (limit.Result, bool) {
-		charges, results := []limit.Charge{c}, make([]limit.Result, 1)
-		if inFallback {
-			d := g.failMode(charges, CauseNone)
-			return limit.Result{Allowed: d.Allowed, RetryAfter: d.RetryAfter}, true
-		}
-		// The block must also start if the client does not wait for its denial. But it must not delay the denial.
-		detached := context.WithoutCancel(ctx)
-		if deadline, ok := ctx.Deadline(); ok {
-			var cancel context.CancelFunc
-			detached, cancel = context.WithDeadline(detached, deadline)
-			defer cancel()
-		}
-		cause := g.askStore(detached, p, charges, results)
-		p.conclude(mayBeServed) // A block that starts after the timeout stays.
-		return results[0], cause == CauseNone
-	})
+	return g.applyBlocks(ctx, p, d)
 }
 
 func (g *Guard) execute(ctx context.Context, p *Plan) Decision {
@@ -90,12 +73,12 @@ func (g *Guard) execute(ctx context.Context, p *Plan) Decision {
 // releaseInFallback frees a slot of the fallback limiter, which may have allowed the request that has ended. If that
 // holds none in this bucket, it marks op as Unsure.
 func (g *Guard) releaseInFallback(op *Operation) {
-	if hasOwnFallback(op.Endpoint) {
+	if op.Endpoint.HasOwnFallback() {
 		allSlots := op.Bucket().Read().WithNeed(op.Limits[0].Capacity)
-		_, _, op.Unsure = g.emergency.Take([]limit.Charge{allSlots})
+		_, op.Unsure = g.askFallback(allSlots)
 	}
 	if !op.Unsure {
-		g.tellFallback(op.Charge)
+		g.askFallback(op.Charge)
 	}
 }
 
@@ -111,18 +94,18 @@ func (op *Operation) alwaysDenies() bool { return op.neverFits() && op.Votes() }
 
 // settles tells whether op concerns a request that was allowed earlier, and so must be made even if the call is denied.
 func (op *Operation) settles() bool {
-	return op.needsStore() && (op.Returns() || op.Operation() == limit.Report)
+	return op.needsStore() && (op.Returns() || op.Op == limit.Report)
 }
 
-func (op *Operation) acquires() bool { return op.Operation() == limit.Acquire }
+func (op *Operation) acquires() bool { return op.Op == limit.Acquire }
 
 func (op *Operation) releasesInFallback() bool {
-	return op.Operation() == limit.Release && op.Endpoint.FailMode == limit.FailOpen
+	return op.Op == limit.Release && op.Endpoint.FailMode == limit.FailOpen
 }
 
 // ask sends the chosen operations to the store. It returns the cause if that fails.
 func (g *Guard) ask(ctx context.Context, p *Plan, chosen func(*Operation) bool) Cause {
-	b := p.choose(chosen, (*batch).addForStore)
+	b := p.choose(chosen)
 	if len(b.charges) == 0 {
 		return CauseNone
 	}
@@ -168,7 +151,7 @@ const maxInFailMode = 64
 func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) Decision {
 	g.inFailMode <- struct{}{}
 	defer func() { <-g.inFailMode }()
-	b := g.newFallbackBatch(p.choose(chosen, (*batch).addForFallback))
+	b := g.chooseForFallback(p, chosen)
 	d := g.takeTurns(b, cause)
 	if d.Allowed {
 		for _, op := range b.reserving() {
@@ -187,17 +170,9 @@ func (g *Guard) askFailMode(p *Plan, cause Cause, chosen func(*Operation) bool) 
 	return d
 }
 
-// addForFallback adds a charge of op. The fallback limiter has the same queue for max_delay as the store.
-func (b *batch) addForFallback(op *Operation, c limit.Charge) {
-	if hasOwnFallback(op.Endpoint) {
-		c = charging.WithQueue(c, op.MaxDelay, op.CanWait)
-	}
-	b.add(op, c)
-}
-
 // takeTurns is failMode, and also sets the delay of each operation that has joined a queue.
-func (g *Guard) takeTurns(b fallbackBatch, cause Cause) Decision {
-	if !slices.ContainsFunc(b.charges, func(c limit.Charge) bool { return c.Queue > 0 }) {
+func (g *Guard) takeTurns(b *fallbackBatch, cause Cause) Decision {
+	if !slices.ContainsFunc(b.charges, func(c FallbackCharge) bool { return c.Queue > 0 }) {
 		return g.failMode(b.charges, cause)
 	}
 	g.replica.counting.Lock() // No other request may join between the charge and the reading.
@@ -205,7 +180,7 @@ func (g *Guard) takeTurns(b fallbackBatch, cause Cause) Decision {
 	d := g.failMode(b.charges, cause)
 	for i, c := range b.charges {
 		if op := b.operations[i]; d.Allowed && c.Queue > 0 && op.CanWait { // Its turn comes when the queue is empty again.
-			op.Delay, _, _ = g.emergency.Take([]limit.Charge{c.Bucket().Read().WithNeed(c.Queue)})
+			op.Delay, _ = g.askFallback(c.Bucket().Read().WithNeed(c.Queue))
 			op.Delay = min(op.Delay, op.MaxDelay)
 		}
 	}
@@ -219,11 +194,11 @@ func (g *Guard) mayBeRefundedAfterTimeout(p *Plan, op *Operation, d Decision) bo
 
 // waitWithoutStore returns the retry time for the operation that governs a decision of the fail modes. It shortens the
 // fallback limiter's wait if that includes tokens which can come back at any moment.
-func (g *Guard) waitWithoutStore(op *Operation, b fallbackBatch, wait time.Duration) time.Duration {
+func (g *Guard) waitWithoutStore(op *Operation, b *fallbackBatch, wait time.Duration) time.Duration {
 	switch {
 	case op.awaitsRefund:
 		return min(wait, briefRetry)
-	case op.Quota && hasOwnFallback(op.Endpoint) && len(b.reserving()) > 0:
+	case op.Quota && op.Endpoint.HasOwnFallback() && len(b.reserving()) > 0:
 		return min(wait, g.waitForUsage(b.checks()))
 	default:
 		return wait

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -98,18 +97,18 @@ func (e *exhausted) shard(key string) (s *exhaustedShard, hash uint64) {
 // note remembers the buckets that these results show to be empty, and forgets what they disprove. Began is when their
 // request has begun.
 func (e *exhausted) note(charges []limit.Charge, results []limit.Result, began time.Time) {
-	anyReserved := charging.AnyReserved(charges, results)
+	anyReserved := limit.AnyReserved(charges, results)
 	for i := range charges {
 		c, r := &charges[i], results[i]
-		if !isRemembered(c) || c.Operation() == limit.Read || r.Skipped {
+		if !isRemembered(c) || c.Op == limit.Read || r.Skipped {
 			continue
 		}
-		if c.Queue > 0 && !hasOwnFallback(c.Endpoint) { // A fallback rate has no queue.
-			r, _ = charging.QueueResult(c, r)
-			c = new(charging.WithoutQueue(*c))
+		if c.Queue > 0 && !c.Endpoint.HasOwnFallback() { // A fallback rate has no queue.
+			r, _ = c.QueueResult(r)
+			c = new(c.WithoutQueue())
 		}
 		s, hash := e.shard(c.Key)
-		s.note(hash, c, &r, began, !anyReserved || !charging.AnyReservedIn(c, charges, results))
+		s.note(hash, c, &r, began, !anyReserved || !limit.AnyReservedIn(c, charges, results))
 	}
 }
 
@@ -202,10 +201,10 @@ func (e *exhausted) forget(key string) {
 
 // denial returns the index of a charge that the store would deny, and for how long at least. The time is 0 if no such
 // charge is known.
-func (e *exhausted) denial(charges []limit.Charge) (index int, retryAfter time.Duration) {
+func (e *exhausted) denial(charges []FallbackCharge) (index int, retryAfter time.Duration) {
 	for i := range charges {
-		c := &charges[i]
-		if !isRemembered(c) || c.Operation() != limit.Spend {
+		c := &charges[i].Charge
+		if !isRemembered(c) || c.Op != limit.Spend {
 			continue
 		}
 		if wait := e.wait(c); wait > retryAfter {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -28,8 +29,7 @@ func charges(endpoints ...*limit.Endpoint) []limit.Charge {
 	var all []limit.Charge
 	for i, e := range endpoints {
 		all = append(all, limit.Charge{
-			Key: fmt.Sprint(i), Limits: []limit.Limit{limit.NewSlidingWindow(100, time.Hour)}, Cost: 1, MaxCost: 10,
-			Endpoint: e,
+			Op: limit.Spend, Key: fmt.Sprint(i), Limits: []limit.Limit{limit.NewSlidingWindow(100, time.Hour)}, Cost: 1, Endpoint: e,
 		})
 	}
 	return all
@@ -48,7 +48,7 @@ type meter struct {
 	tokens, asked atomic.Int64
 }
 
-func (m *meter) Take(charges []limit.Charge) (time.Duration, int, bool) {
+func (m *meter) Take(charges []failure.FallbackCharge) (time.Duration, int, bool) {
 	m.asked.Add(1)
 	if m.tokens.Add(-1) < 0 {
 		return 3 * time.Second, len(charges) - 1, false
@@ -68,7 +68,25 @@ func newGuard(t testing.TB, s failure.Store, b *failure.Breaker, tokens int64, c
 }
 
 func decide(ctx context.Context, g *failure.Guard, charges []limit.Charge) failure.Decision {
-	return g.Decide(ctx, charges, make([]limit.Result, len(charges)))
+	return decideUpTo(ctx, g, 0, charges)
+}
+
+// decideUpTo is decide for policies with a max_cost.
+func decideUpTo(ctx context.Context, g *failure.Guard, maxCost int64, charges []limit.Charge) failure.Decision {
+	var p failure.Plan
+	for _, c := range charges {
+		op := p.Add(c)
+		op.MaxCost = maxCost
+		op.CheckCost()
+	}
+	return g.Execute(ctx, &p)
+}
+
+// decideAgain reuses a plan for one charge, as the evaluator does.
+func decideAgain(g *failure.Guard, p *failure.Plan, c limit.Charge) {
+	p.Reset()
+	p.Add(c).CheckCost()
+	g.Execute(context.Background(), p)
 }
 
 // The whole decision table, spelled out: every cause that a store can give, under both fail
@@ -189,8 +207,7 @@ func TestGuard_VerdictOfSeveralBuckets(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			g, _ := newGuard(t, storeFunc(func(c *failure.Call) { copy(c.Results, tt.results); c.Finish() }), nil, 0, failure.GuardConfig{})
-			results := make([]limit.Result, len(tt.results))
-			got := g.Decide(t.Context(), charges(make([]*limit.Endpoint, len(results))...), results)
+			got, results := storetest.Execute(t.Context(), g, charges(make([]*limit.Endpoint, len(tt.results))...)...)
 			if diff := cmp.Diff(tt.want, got); diff != "" {
 				t.Errorf("decision (-want +got):\n%s", diff)
 			}
@@ -342,12 +359,11 @@ func TestGuard_ConcurrentRequestsGetTheirOwnAnswers(t *testing.T) {
 	var wg sync.WaitGroup
 	for worker := range 8 {
 		wg.Go(func() {
-			results := make([]limit.Result, 1)
 			for i := range 2000 {
 				charge := charges(closed)[0]
 				cost := int64(worker*10_000 + i)
-				charge.Cost, charge.MaxCost, charge.Limits = cost, 0, []limit.Limit{limit.NewFixedWindow(limit.MaxTokens, time.Hour)}
-				d := g.Decide(t.Context(), []limit.Charge{charge}, results)
+				charge.Cost, charge.Limits = cost, []limit.Limit{limit.NewFixedWindow(limit.MaxTokens, time.Hour)}
+				d, results := storetest.Execute(t.Context(), g, charge)
 				if !d.Allowed || results[0].Remaining != cost {
 					t.Errorf("request %d got the answer of %d", cost, results[0].Remaining)
 					return
@@ -368,16 +384,16 @@ func TestGuard_DeniesWhatCostsTooMuch(t *testing.T) {
 		cause  failure.Cause
 		charge limit.Charge
 	}{
-		"above max_cost":       {failure.CauseCostAboveMax, limit.Charge{Cost: 6, MaxCost: 5, Limits: []limit.Limit{ten}}},
-		"above the limit":      {failure.CauseCostAboveMax, limit.Charge{Cost: 11, Limits: []limit.Limit{ten}}},
-		"above one of two":     {failure.CauseCostAboveMax, limit.Charge{Cost: 11, Limits: []limit.Limit{hundred, ten}}},
-		"a limit of 0":         {failure.CauseBlocked, limit.Charge{Cost: 1, Limits: []limit.Limit{limit.None}}},
-		"asking a limit of 0":  {failure.CauseBlocked, limit.Charge{Limits: []limit.Limit{hundred, limit.None}}},
-		"0, charged always":    {failure.CauseBlocked, limit.Charge{Limits: []limit.Limit{limit.None}, Charging: limit.Always}},
-		"0, reported later on": {failure.CauseBlocked, limit.Charge{Limits: []limit.Limit{limit.None}, Charging: limit.AfterResponse}},
+		"above max_cost":       {failure.CauseCostAboveMax, limit.Charge{Op: limit.Spend, Cost: 51, Limits: []limit.Limit{hundred}}},
+		"above the limit":      {failure.CauseCostAboveMax, limit.Charge{Op: limit.Spend, Cost: 11, Limits: []limit.Limit{ten}}},
+		"above one of two":     {failure.CauseCostAboveMax, limit.Charge{Op: limit.Spend, Cost: 11, Limits: []limit.Limit{hundred, ten}}},
+		"a limit of 0":         {failure.CauseBlocked, limit.Charge{Op: limit.Spend, Cost: 1, Limits: []limit.Limit{limit.None}}},
+		"asking a limit of 0":  {failure.CauseBlocked, limit.Charge{Op: limit.Spend, Limits: []limit.Limit{hundred, limit.None}}},
+		"0, charged always":    {failure.CauseBlocked, limit.Charge{Op: limit.Spend, Limits: []limit.Limit{limit.None}, Charging: limit.Always}},
+		"0, reported later on": {failure.CauseBlocked, limit.Charge{Op: limit.Spend, Limits: []limit.Limit{limit.None}, Charging: limit.AfterResponse}},
 	} {
 		c.charge.Endpoint = open
-		got := g.Decide(t.Context(), append(charges(open), c.charge), make([]limit.Result, 2))
+		got := decideUpTo(t.Context(), g, 50, append(charges(open), c.charge))
 		want := failure.Decision{Reason: failure.RateLimited, Cause: c.cause, Governing: 1}
 		if got != want {
 			t.Errorf("%s: decision = %+v, want %+v", name, got, want)
@@ -398,8 +414,8 @@ func TestGuard_ImpossibleShadowsAreNotCharged(t *testing.T) {
 		c.Finish()
 	}), nil, 1, failure.GuardConfig{})
 	all := charges(open, open)
-	all[1].Shadow, all[1].Cost, all[1].Charging = true, all[1].MaxCost+1, limit.Always
-	if d := decide(t.Context(), g, all); !d.Allowed || d.ShadowReason != failure.RateLimited {
+	all[1].Shadow, all[1].Cost, all[1].Charging = true, 11, limit.Always
+	if d := decideUpTo(t.Context(), g, 10, all); !d.Allowed || d.ShadowReason != failure.RateLimited {
 		t.Errorf("decision = %+v, want an admission that the shadow would have denied", d)
 	}
 	if len(asked) != 1 || asked[0].Shadow {
@@ -629,7 +645,7 @@ func TestNewGuard_FindsFaults(t *testing.T) {
 	}
 }
 
-func BenchmarkGuard_Decide(b *testing.B) {
+func BenchmarkGuard_Execute(b *testing.B) {
 	for _, state := range []failure.State{failure.Closed, failure.Open} {
 		b.Run("breaker="+state.String(), func(b *testing.B) {
 			br := breakerIn(b, state)
@@ -637,9 +653,9 @@ func BenchmarkGuard_Decide(b *testing.B) {
 			b.ReportAllocs()
 			b.SetParallelism(max(1, 8/runtime.GOMAXPROCS(0)))
 			b.RunParallel(func(pb *testing.PB) {
-				ch, results := charges(closed), make([]limit.Result, 1)
+				ch, p := charges(closed)[0], new(failure.Plan)
 				for pb.Next() {
-					g.Decide(context.Background(), ch, results)
+					decideAgain(g, p, ch)
 				}
 			})
 		})
@@ -670,7 +686,7 @@ type lockedLimiter struct {
 	unlocked chan struct{}
 }
 
-func (l *lockedLimiter) Take([]limit.Charge) (time.Duration, int, bool) {
+func (l *lockedLimiter) Take([]failure.FallbackCharge) (time.Duration, int, bool) {
 	l.entered.Add(1)
 	<-l.unlocked
 	return 0, 0, true

@@ -108,10 +108,10 @@ func TestGuard_GivesBackWhatItTookForACallerThatHasGone(t *testing.T) {
 				var refunds, releases, plain int
 				g, _ := newGuard(t, storeFunc(func(call *failure.Call) {
 					switch first := call.Charges[0]; {
-					case first.Operation() == limit.Spend:
+					case first.Op == limit.Spend:
 						c.answer(call, leave)
 						return
-					case first.Operation() == limit.Release && first.Request == limit.NoSlot+2:
+					case first.Op == limit.Release && first.Request == limit.NoSlot+2:
 						releases++
 					case first.Key == "budget" && first.Cost == -600 && first.ChargedAt == 7:
 						refunds++

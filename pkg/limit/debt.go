@@ -25,9 +25,9 @@ func (l Limit) forgive(s State) State {
 // the new state even if it charges nothing. Otherwise the report of the request would find the debt again.
 func (c *Charge) Advance(i int, s State, now int64) (next State, mustStore bool) {
 	l := &c.Limits[i]
-	if s.Level < 0 && c.Operation() != Report && !c.Returns() {
+	if s.Level < 0 && c.Op != Report && !c.Returns() {
 		forgiven := l.forgive(s)
-		s, mustStore = forgiven, forgiven.Level != s.Level && c.Operation() != Read
+		s, mustStore = forgiven, forgiven.Level != s.Level && c.Op != Read
 	}
 	return algorithms[l.Algorithm].advance(*l, s, now), mustStore
 }
@@ -36,7 +36,7 @@ func (c *Charge) Advance(i int, s State, now int64) (next State, mustStore bool)
 // owes already, up to a debt of MaxTokens.
 func (c *Charge) Apply(i int, s State, now int64) State {
 	l, amount := c.Limits[i], c.Demand(i).Amount
-	if c.Operation() != Report {
+	if c.Op != Report {
 		return l.Charge(s, now, amount)
 	}
 	if l.Algorithm == TokenBucket { // Unlike that of a window, its debt does not expire, so one report is bounded too.

@@ -16,7 +16,7 @@ func ExampleNew() {
 	}
 	daily := limit.NewTokenBucket(limit.Micro, limit.Rate{Micro: limit.Micro, Period: 86400 * limit.Micro})
 	for range 2 {
-		c := failure.NewCall([]limit.Charge{{Key: "k", Limits: []limit.Limit{daily}, Cost: 1}}, time.Now().Add(time.Second))
+		c := failure.NewCall([]limit.Charge{{Op: limit.Spend, Key: "k", Limits: []limit.Limit{daily}, Cost: 1}}, time.Now().Add(time.Second))
 		store.Submit(c)
 		<-c.Done()
 		fmt.Println(c.Results[0].Allowed)

@@ -29,7 +29,7 @@ func perSecond(capacity int64) limit.Limit {
 
 // take charges one bucket and returns what was left.
 func take(s *memstore.Store, key string, l limit.Limit, cost int64) limit.Result {
-	c := failure.NewCall([]limit.Charge{{Key: key, Limits: []limit.Limit{l}, Cost: cost}}, time.Now().Add(time.Second))
+	c := failure.NewCall([]limit.Charge{{Op: limit.Spend, Key: key, Limits: []limit.Limit{l}, Cost: cost}}, time.Now().Add(time.Second))
 	s.Submit(c)
 	<-c.Done()
 	return c.Results[0]
@@ -107,7 +107,7 @@ func TestStore_SparesTheRequestItself(t *testing.T) {
 		take(s, "a", perSecond(10), 1)
 		take(s, "b", perSecond(10), 2)
 		c := failure.NewCall([]limit.Charge{
-			{Key: "a", Limits: []limit.Limit{perSecond(10)}, Cost: 0}, {Key: "new", Limits: []limit.Limit{perSecond(10)}, Cost: 3},
+			{Op: limit.Spend, Key: "a", Limits: []limit.Limit{perSecond(10)}, Cost: 0}, {Op: limit.Spend, Key: "new", Limits: []limit.Limit{perSecond(10)}, Cost: 3},
 		}, time.Now().Add(time.Second))
 		s.Submit(c)
 		for key, left := range map[string]int64{"a": 9, "b": 10, "new": 7} {
@@ -189,8 +189,8 @@ func TestStore_BoundHoldsUnderLoad(t *testing.T) {
 func TestStore_DoesNotAllocate(t *testing.T) {
 	s := newStore(t, memstore.Config{})
 	charges := []limit.Charge{
-		{Key: "rl:v1:{0123456789abcdef}:a:1", Limits: []limit.Limit{perSecond(1_000_000)}, Cost: 1},
-		{Key: "rl:v1:{0123456789abcdef}:b:1", Limits: []limit.Limit{perSecond(1_000_000)}, Cost: 1},
+		{Op: limit.Spend, Key: "rl:v1:{0123456789abcdef}:a:1", Limits: []limit.Limit{perSecond(1_000_000)}, Cost: 1},
+		{Op: limit.Spend, Key: "rl:v1:{0123456789abcdef}:b:1", Limits: []limit.Limit{perSecond(1_000_000)}, Cost: 1},
 	}
 	c := failure.NewCall(charges, time.Now())
 	s.Submit(c)
@@ -208,7 +208,7 @@ func BenchmarkStore_Submit(b *testing.B) {
 			s := newStore(b, memstore.Config{})
 			var charges []limit.Charge
 			for i := range buckets {
-				charges = append(charges, limit.Charge{Key: fmt.Sprint("k", i), Limits: []limit.Limit{perSecond(1_000_000)}, Cost: 1})
+				charges = append(charges, limit.Charge{Op: limit.Spend, Key: fmt.Sprint("k", i), Limits: []limit.Limit{perSecond(1_000_000)}, Cost: 1})
 			}
 			c := failure.NewCall(charges, time.Now())
 			b.ReportAllocs()
@@ -224,7 +224,7 @@ func BenchmarkStore_Submit(b *testing.B) {
 			keys[i] = fmt.Sprint("rl:v1:{0123456789abcdef}:endpoint:", i)
 			take(s, keys[i], perSecond(1_000_000), 1)
 		}
-		c := failure.NewCall([]limit.Charge{{Limits: []limit.Limit{perSecond(1_000_000)}, Cost: 1}}, time.Now())
+		c := failure.NewCall([]limit.Charge{{Op: limit.Spend, Limits: []limit.Limit{perSecond(1_000_000)}, Cost: 1}}, time.Now())
 		i := 0
 		b.ReportAllocs()
 		for b.Loop() {
@@ -266,7 +266,7 @@ func TestStore_StaysWithinMaxBytes(t *testing.T) {
 				s, before := newStore(t, memstore.Config{MaxBytes: maxBytes}), liveHeap()
 				for range c.rounds {
 					for i := range c.keys {
-						s.Decide([]limit.Charge{{Key: fmt.Sprintf("%060d", i), Limits: c.limits, Cost: 1}}, make([]limit.Result, 1))
+						s.Decide([]limit.Charge{{Op: limit.Spend, Key: fmt.Sprintf("%060d", i), Limits: c.limits, Cost: 1}}, make([]limit.Result, 1))
 					}
 					time.Sleep(2 * time.Minute)
 				}

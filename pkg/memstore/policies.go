@@ -5,10 +5,8 @@ import (
 	"container/heap"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -110,10 +108,10 @@ func (s *Store) policyOf(e *limit.Endpoint) *policy {
 func (s *Store) groupOf(c *limit.Charge) *group {
 	p := s.policyOf(c.Endpoint)
 	g := &p.tokens
-	switch { // Only the key tells: a block is a sliding window, and in the fallback limiter so are slots.
-	case strings.HasSuffix(c.Key, stored.BlockSuffix):
+	switch {
+	case c.Kind == limit.KindBlock:
 		g = &p.blocks
-	case strings.HasSuffix(c.Key, stored.SlotsSuffix):
+	case c.Kind == limit.KindPlaces, c.Limits[0].Algorithm == limit.Running:
 		g = &p.slots
 	}
 	if *g == nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 // keys are the buckets of one policy. Each holds one token, and all keys have the same length.
@@ -18,7 +19,7 @@ type keys struct {
 	store    *memstore.Store
 	endpoint *limit.Endpoint
 	window   time.Duration
-	suffix   string
+	kind     limit.Kind
 }
 
 func keysOf(s *memstore.Store, id string, window time.Duration) keys {
@@ -29,8 +30,8 @@ func keysOf(s *memstore.Store, id string, window time.Duration) keys {
 func (k keys) charge(first, count int, cost int64) (allowed int) {
 	limits, results := []limit.Limit{limit.NewSlidingWindow(1, k.window)}, make([]limit.Result, 1)
 	for i := range count {
-		key := fmt.Sprintf("%40s", fmt.Sprint(first+i, ":", k.endpoint.ID, k.suffix))
-		k.store.Decide([]limit.Charge{{Key: key, Limits: limits, Cost: cost, Endpoint: k.endpoint}}, results)
+		key := fmt.Sprintf("%40s", fmt.Sprint(first+i, ":", k.endpoint.ID, k.kind))
+		k.store.Decide([]limit.Charge{{Op: storetest.SpendOrRefund(cost), Kind: k.kind, Key: key, Limits: limits, Cost: cost, Endpoint: k.endpoint}}, results)
 		if results[0].Allowed {
 			allowed++
 		}
@@ -82,18 +83,29 @@ func TestStore_FloodsShareWhatSmallPoliciesLeave(t *testing.T) {
 }
 
 func TestStore_FloodSparesBlocksAndSlotsOfItsPolicy(t *testing.T) {
-	for _, suffix := range []string{":block", ":running"} {
+	for _, kind := range []limit.Kind{limit.KindBlock, limit.KindPlaces} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStore(t, memstore.Config{MaxBuckets: 100})
 			short := keysOf(s, "daily", time.Minute)
-			short.suffix = suffix
+			short.kind = kind
 			short.spend(0, 10)
 			keysOf(s, "daily", 24*time.Hour).spend(0, 1000)
 			if kept := short.kept(10); kept != 10 {
-				t.Errorf("%d of 10 %s are kept", kept, suffix)
+				t.Errorf("%d of 10 of kind %d are kept", kept, kind)
 			}
 		})
 	}
+	synctest.Test(t, func(t *testing.T) {
+		s, results := newStore(t, memstore.Config{MaxBuckets: 100}), make([]limit.Result, 1)
+		flood := keysOf(s, "daily", 24*time.Hour)
+		oneSlot := []limit.Limit{{Algorithm: limit.Running, Capacity: 1, Period: time.Minute.Microseconds()}}
+		slots := limit.Bucket{Key: "slots", Limits: oneSlot, Endpoint: flood.endpoint}
+		s.Decide([]limit.Charge{slots.Acquire(1)}, results)
+		flood.spend(0, 1000)
+		if s.Decide([]limit.Charge{slots.Acquire(2)}, results); results[0].Allowed {
+			t.Error("the flood has freed a slot")
+		}
+	})
 }
 
 func TestStore_EvictsRemovedPoliciesFirst(t *testing.T) {

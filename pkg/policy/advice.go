@@ -51,6 +51,9 @@ var (
 
 // noteExpression notes a value or a wildcard that looks like a regular expression, or has curly quotes.
 func (r *reader) noteExpression(n *yaml.Node) {
+	if isConfirmed(n) {
+		return
+	}
 	if hasCurlyQuotes(n.Value) {
 		r.noteAt(n, curlyQuotesNote)
 	}
@@ -116,7 +119,7 @@ func (m *mapping) checkPathPattern(name string) bool {
 	}
 	isValid := pathForm.MatchString(n.Value)
 	switch {
-	case isValid && pathExpression.MatchString(n.Value):
+	case isValid && pathExpression.MatchString(n.Value) && !isConfirmed(n):
 		m.noteAt(n, "%s is compared as text. If it is meant as a regular expression, %s", n.Value, pathAdvice(name, n.Value))
 	case !isValid && pathsFor(name, n.Value) != nil:
 		m.Fault(n, "%s is %s, want a path without wildcards or regular expressions: %s",

@@ -66,7 +66,7 @@ func TestAdvice_OnBansAndNetworks(t *testing.T) {
 	const limit = "per: {k: {client_address: true, ipv4_prefix: 24}}, sliding_window: {limit: 3, window: 1h}, fail_mode: fail_open"
 	for _, c := range []struct{ isBanEarly, isLimitEarly, addresses, want string }{
 		{"true", "false", "10.0.0.0/24", ""},
-		{"false", "false", "10.0.0.0/8", "the 429s of a do not count"},
+		{"false", "false", "10.0.0.0/8", ""},
 		{"true", "true", "10.0.0.0/8", "the 429s of a do not count"},
 		{"true", "false", "10.0.0.1", "name the whole network"},
 	} {

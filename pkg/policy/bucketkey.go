@@ -9,7 +9,7 @@ import (
 	"strconv"
 
 	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
-	"github.com/honestlimit/ratelimit/internal/bucket/stored"
+	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
 const (
@@ -57,7 +57,7 @@ func newBucketKey(p *Policy, shardBy []string) bucketKey {
 		suffix: ":" + p.Endpoint.ID + ":" + strconv.FormatUint(uint64(p.Version), 10),
 	}
 	if p.IsRunning() {
-		k.suffix += stored.SlotsSuffix
+		k.suffix += limit.SlotsSuffix
 	}
 	k.slot, k.ownSlot = p.Pattern.shard(shardBy)
 	sharded, several := len(k.slot) > 0, false

@@ -51,6 +51,13 @@ func TestParse_AdvisesABurstForReportedUsage(t *testing.T) {
 				return err.Error()
 			}
 			advice := slices.Concat(set.Warnings(), set.NotesOnUsage())
+			for _, f := range set.Mistakes() {
+				if f.Text, _, _ = strings.Cut(f.Text, "To confirm"); strings.Contains(f.Text, "forgiven") {
+					advice = append(advice, f)
+				} else if strings.Contains(fields, reportedCost) {
+					t.Errorf("%s: the mistake contradicts the advice: %v", fields, f)
+				}
+			}
 			notes := set.Domain("d").Notes().Error()
 			others, isNoted := strings.CutSuffix(notes, set.NotesOnUsage().Error())
 			if !isNoted || advice != nil && strings.Contains(others, "burst") {
@@ -75,7 +82,7 @@ func TestParse_AdvisesABurstForReportedUsage(t *testing.T) {
 	}
 }
 
-func TestNotesOnUsage_TheAdvisedBurstForgivesNoUsage(t *testing.T) {
+func TestMistakes_TheAdvisedBurstForgivesNoUsage(t *testing.T) {
 	t.Parallel()
 	const text = "{domain: d, policies: [{endpoint_id: a, descriptor: [{key: k}], charge: after_response, " +
 		"fail_mode: fail_closed, token_bucket: {rate: 10000/min@}}]}"
@@ -90,7 +97,7 @@ func TestNotesOnUsage_TheAdvisedBurstForgivesNoUsage(t *testing.T) {
 				state, used = l.Charge(state, now*limit.Micro, 10000), used+10000
 			}
 		}
-		return used, set.NotesOnUsage()
+		return used, set.Mistakes()
 	}
 	used, notes := inAMinute("")
 	advice := advisedBurst.FindStringSubmatch(notes.Error())

@@ -7,12 +7,13 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/base/textfile"
 	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
 // topLevelKey finds a top-level key of either file format, also in text with a syntax error.
 var topLevelKey = regexp.MustCompile(
-	`(?m)(^\x{FEFF}?|[{,]\s*)["']?(domain|descriptors|policies|overrides)["']?\s*:`)
+	`(?m)(^|[{,]\s*)["']?(domain|descriptors|policies|overrides)["']?\s*:`)
 
 // LooksLikeLimits tells whether content is meant as a policy file or as a file of envoyproxy/ratelimit, valid or not.
 func LooksLikeLimits(content []byte) bool { return topLevelKey.Match(content) }
@@ -138,8 +139,9 @@ func (m *manifest) addBlock(key string, n *yaml.Node) {
 // addString adds a quoted string, whose lines are not lines of the manifest. All of it is put on its first line.
 func (m *manifest) addString(key string, n *yaml.Node) {
 	var unended Faults
-	syntax := yamlfile.Decode(m.name, []byte(n.Value), func(root *yaml.Node) {
-		unended = checkEnd(m.name, root, []byte(n.Value))
+	content := textfile.Decode([]byte(n.Value))
+	syntax := yamlfile.Decode(m.name, content, func(root *yaml.Node) {
+		unended = checkEnd(m.name, root, content)
 		toOneLine(root)
 		text, err := yaml.Marshal(root)
 		if err != nil {

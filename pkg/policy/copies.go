@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/base/textfile"
 	"github.com/honestlimit/ratelimit/internal/base/unicode15"
 )
 
@@ -90,7 +91,7 @@ func (c *copies) read(name string) (files []File, found bool) {
 		return nil, false
 	}
 	for _, f := range copied {
-		files = append(files, File{Name: f.Name, Content: f.Content})
+		files = append(files, File{Name: f.Name, Content: textfile.Decode(f.Content)}) // A stored copy can have a BOM.
 	}
 	return files, true
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -40,7 +39,7 @@ func parseDelay(s string) (time.Duration, error) {
 
 // hasNoQueue tells whether l allows requests, but is too slow to let one wait.
 func hasNoQueue(l limit.Limit, delay time.Duration) bool {
-	return l.Tokens() > 0 && charging.QueueSize(l, delay) == 0
+	return l.Tokens() > 0 && l.QueueSize(delay) == 0
 }
 
 // whyNoDelay says why the requests of p cannot wait, and is empty if they can.

@@ -32,7 +32,7 @@ func TestNotes_ShowTheJSONThatABodyAlmostIs(t *testing.T) {
 	} {
 		note := domainWithResponse(t, fmt.Sprintf("body: %q", body), "").Notes().Error()
 		_, advised, _ := strings.Cut(note, "Write ")
-		if d := domainWithResponse(t, advised, ""); d.Policy("a").Body != want || d.Notes() != nil {
+		if d := domainWithResponse(t, advised, ""); d.Policy("a").Denial.Body != want || d.Notes() != nil {
 			t.Errorf("%s: got the note %q, want it to show %s", body, note, want)
 		}
 	}

@@ -44,7 +44,7 @@ func ExampleLoad() {
 	if err := os.WriteFile(name, []byte(exampleFile), 0o600); err != nil {
 		log.Fatal(err)
 	}
-	set, err := policy.Load(dir)
+	set, err := policy.Load(policy.Own, dir)
 	fmt.Println(set.Domains(), err)
 	// Output: [mesh] <nil>
 }

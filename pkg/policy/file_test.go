@@ -317,7 +317,7 @@ func TestParse_faults(t *testing.T) {
 		{"empty documents only", "---\n---\n"},
 		{"a list", "- a\n"},
 		{"not UTF-8", "domain: me\xffsh\n"},
-		{"UTF-16", "\xff\xfed\x00"},
+		{"UTF-16 without a byte order mark", "d\x00"},
 		{"a control character", "domain: é\x01\n"},
 		{"a tab", "domain: mesh\npolicies:\n\t- x\n"},
 		{"an open bracket", "domain: [mesh\n"},
@@ -508,7 +508,7 @@ func TestParse_boundsTheNumberOfValues(t *testing.T) {
 }
 
 func TestFaults_Unwrap(t *testing.T) {
-	_, err := policy.Load("testdata/absent.yaml")
+	_, err := policy.Load(policy.Own, "testdata/absent.yaml")
 	if !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Load = %v, want fs.ErrNotExist within", err)
 	}

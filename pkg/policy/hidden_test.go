@@ -101,7 +101,7 @@ func notesOf(t testing.TB, text string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return set.Domain("d").Notes().Error()
+	return mistakesAndNotes(set.Domain("d")).Error()
 }
 
 func TestNotes_NameReplacesForAHigherLimitBelowADefault(t *testing.T) {
@@ -109,7 +109,7 @@ func TestNotes_NameReplacesForAHigherLimitBelowADefault(t *testing.T) {
 		edited
 		want string
 	}{
-		{nil, "p.yaml:4: " + hiddenLimitNote + " to these requests, and allows less. To lift all limits of default here, write replaces: [default]"},
+		{nil, "p.yaml:4: " + hiddenLimitNote + " to these requests, and allows less. If both should apply, lower this one. To lift all limits of default here, write replaces: [default]"},
 		{edited{"low": "token_bucket: {rate: 100/min}", "high": "token_bucket: {rate: 1000/min}"}, hiddenLimitNote},
 		{edited{"low": "fixed_window: {limit: 100, window: 1m}", "high": "fixed_window: {limit: 150, window: 1m}"}, hiddenLimitNote},
 		{edited{"low": "token_bucket: {rate: 100/min}", "high": "sliding_window: {limit: 10000, window: 1h}"}, hiddenLimitNote},
@@ -193,6 +193,17 @@ func decide(t *testing.T, set *policy.Set, traffic []visit) (allowed []bool) {
 	return allowed
 }
 
+func TestMistakes_HaveNoLimitThatAnotherFileHides(t *testing.T) {
+	const fields = "domain: d\npolicies: [{fail_mode: fail_open, "
+	loaded := policy.Own.Compile([]policy.File{
+		{Name: "a.yaml", Content: []byte(fields + "endpoint_id: a, match: {path: /a}, token_bucket: {rate: 90/s}}]")},
+		{Name: "incident.yaml", Content: []byte(fields + "endpoint_id: all, match: {}, token_bucket: {rate: 1/s}}]")},
+	})
+	if d := loaded.Domains["d"]; d.Mistakes() != nil || !strings.Contains(d.Notes().Error(), "no client can reach") {
+		t.Errorf("got the mistakes %v and the notes %v, want only a note", d.Mistakes(), d.Notes())
+	}
+}
+
 func TestNotes_AreGivenOnlyForALimitThatChangesNoDecision(t *testing.T) {
 	random, places := rand.New(rand.NewPCG(1, 1)), slices.Sorted(maps.Keys(edits))
 	noted := 0
@@ -203,7 +214,7 @@ func TestNotes_AreGivenOnlyForALimitThatChangesNoDecision(t *testing.T) {
 			e[place] = oneOf(random, edits[place]...)
 		}
 		set, err := policy.Parse("p.yaml", []byte(e.text()))
-		if err != nil || !strings.Contains(set.Domain("d").Notes().Error(), hiddenLimitNote) {
+		if err != nil || !strings.Contains(mistakesAndNotes(set.Domain("d")).Error(), hiddenLimitNote) {
 			continue
 		}
 		noted++
@@ -255,7 +266,7 @@ func TestNotes_AreGivenOnlyForAMappingThatChangesNoDecision(t *testing.T) {
 		first, second := drawMapping()+"}", drawMapping()+"cost: 5}"
 		set, err := policy.Parse("p.yaml", []byte(withMappings(first+", "+second, "")))
 		must(t, err)
-		if !strings.Contains(set.Domain("d").Notes().Error(), hiddenCostNote) {
+		if !strings.Contains(mistakesAndNotes(set.Domain("d")).Error(), hiddenCostNote) {
 			continue
 		}
 		noted++

@@ -117,7 +117,12 @@ func (r *reader) key(n *yaml.Node) (k match.Key) {
 	}
 	k.IfMissing = match.IfMissing(m.Choice("if_missing",
 		string(match.MissingDeny), string(match.MissingShare), string(match.MissingSkip)))
-	k.Shared = m.Flag("shared")
+	k.SaysIfMissing, k.Shared = k.IfMissing != "", m.Flag("shared")
+	if k.Source == match.Header && k.Field == "x-forwarded-for" && !k.Shared && !isConfirmed(m.Get(name)) {
+		m.mistakeAt(m.Get(name), "a client can write any x-forwarded-for, and gets a new bucket for each value. Use "+
+			"client_address, with xff_num_trusted_hops in Envoy if a proxy is ahead of it, unless your edge overwrites "+
+			"the header. To confirm, write !!str x-forwarded-for")
+	}
 	if k.Source == match.ClientAddress {
 		m.Refuse("has no effect on client_address, which is compared as an address: remove it", ignoreCase)
 		k.Prefixes.IPv4 = m.prefixLength(ipv4Prefix, 32, match.DefaultIPv4Prefix)

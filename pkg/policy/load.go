@@ -5,17 +5,15 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/honestlimit/ratelimit/internal/base/textfile"
 	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
 // Load reads the policies of files, and of all *.yaml and *.yml files in directories. What several paths hold belongs
 // together, as if it were in one directory. Names that begin with a dot are left out, and so are subdirectories
 // that are not those of teams. Symbolic links are followed, as in a mounted Kubernetes ConfigMap. An error is of type
-// Faults and has every mistake. If all of those are in the directories of teams, it comes with a Set without these.
-func Load(paths ...string) (*Set, error) { return LoadAs(Own, paths...) }
-
-// LoadAs is Load for files that are written in another way.
-func LoadAs(format Format, paths ...string) (*Set, error) {
+// Faults and has every error. If all of those are in the directories of teams, it comes with a Set without these.
+func Load(format Format, paths ...string) (*Set, error) {
 	loaded, _, _ := load(format, paths)
 	return loaded.set()
 }
@@ -30,7 +28,7 @@ func load(format Format, paths []string) (Loaded, []File, snapshot) {
 // Parse reads the content of one policy file; name is what faults call it, and the directories of its teams are read
 // beside that. An error is of type Faults.
 func Parse(name string, content []byte) (*Set, error) {
-	return Own.Compile([]File{{Name: name, Content: content}}).set()
+	return Own.Compile([]File{{Name: name, Content: textfile.Decode(content)}}).set()
 }
 
 // Format is a way to write policies in files.
@@ -88,14 +86,14 @@ func (l Loaded) set() (*Set, error) {
 	}
 	set := newSet(domains)
 	set.warnings = slices.DeleteFunc(l.Warnings, ts.isAboutTeamDirectory)
-	switch {
-	case !hasPlatform:
+	if !hasPlatform {
 		return nil, faults.sorted()
-	case len(faults) > 0:
-		return set, faults.sorted()
-	default:
-		return set, nil
 	}
+	set.findSkippedPolicies()
+	if len(faults) > 0 {
+		return set, faults.sorted()
+	}
+	return set, nil
 }
 
 // Own is the format of docs/reference/policy.md.
@@ -125,13 +123,26 @@ func (o ownFormat) Compile(files []File) Loaded {
 		c.places.addDomain(name, parts[name])
 		d, faults, warnings := compileDocuments(name, parts[name])
 		if len(faults) > 0 {
-			c.Faults[name] = faults.sorted()
+			c.addFaults(name, parts[name], faults)
 			continue
 		}
 		d.origins, d.teamMemory = c.places.origins[name], budget.Spare()/int64(max(teams, 1))
 		c.Domains[name], c.Warnings = d, append(c.Warnings, warnings...)
 	}
 	return c
+}
+
+// addFaults rejects a domain. If a file that cannot be read may have a part of it, the other files are not blamed for
+// what they refer to, such as a policy that seems to be missing.
+func (l *Loaded) addFaults(name string, documents []document, faults Faults) {
+	hasPolicies := slices.ContainsFunc(documents, func(doc document) bool { return doc.listsPolicies })
+	if len(l.Unclear) > 0 && (l.places.named[name] || !hasPolicies) {
+		faults, l.places.named[name] = nil, true // So the domain keeps its version.
+		for _, doc := range documents {
+			faults = append(faults, doc.faults...)
+		}
+	}
+	l.Faults[name] = faults.sorted()
 }
 
 // compileDocuments makes a domain. It changes no document, because they are kept for the next load.
@@ -145,7 +156,9 @@ func compileDocuments(name string, documents []document) (d *Domain, faults, war
 	}
 	teams, collisions := teamsOf(documents, policies)
 	shardBy, disagreements := commonShardBy(documents, policies, teams != nil)
-	faults = slices.Concat(faults, collisions, duplicates(policies), unknownReplaced(policies, teams), disagreements)
+	deny, otherModes := commonDenyMode(documents)
+	faults = slices.Concat(faults, collisions, duplicates(policies), unknownReplaced(policies, teams), disagreements,
+		otherModes)
 	if len(faults) > 0 {
 		return nil, faults, nil
 	}
@@ -154,7 +167,12 @@ func compileDocuments(name string, documents []document) (d *Domain, faults, war
 			"check its name, and load all of its files together"}}, nil
 	}
 	d = newDomain(name, shardBy, policies)
+	d.setDenyMode(deny)
 	d.addTeams(teams, documents)
+	d.hasOverrideFile = map[string]bool{"": slices.ContainsFunc(documents, document.hasOnlyOverrides)}
+	for _, doc := range documents {
+		d.mistakes, d.notes = append(d.mistakes, doc.mistakes...), append(d.notes, doc.notes...)
+	}
 	faults, warnings = d.linkOverrides(documents)
 	return d, faults, append(warnings, d.replacementCycles()...)
 }

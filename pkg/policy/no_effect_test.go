@@ -43,7 +43,7 @@ func TestLoad_WarnsOfPoliciesThatSilentlyDoNotApply(t *testing.T) {
 		m.put("teams.yaml", strings.Replace(twoTeams, "{path_prefix: /search}", cmp.Or(c.teamMatch, "{path_prefix: /search}"), 1)+c.platform)
 		m.put("search/limits.yaml", cmp.Or(c.team, "policies: []"))
 		m.put("pdftalk/limits.yaml", "policies: []")
-		set, err := policy.Load(m.dir)
+		set, err := policy.Load(policy.Own, m.dir)
 		must(t, err)
 		if got := set.Warnings(); len(got) != min(1, len(c.want)) || !strings.Contains(got.Error(), c.want) {
 			t.Errorf("%s: the warnings are %q, want %q", name, got.Error(), c.want)

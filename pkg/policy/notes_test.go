@@ -12,6 +12,8 @@ func parseOne(fields, overrides string) (*policy.Set, error) {
 		fields+"}\noverrides: ["+overrides+"]"))
 }
 
+func mistakesAndNotes(d *policy.Domain) policy.Faults { return append(d.Mistakes(), d.Notes()...) }
+
 func TestNotes_ExplainNumbersThatMislead(t *testing.T) {
 	const twoLimits = "limits: [{name: r, token_bucket: {rate: 1/s}}, {name: q, fixed_window: {limit: 100000, window: 1d}}]"
 	for _, c := range []struct{ fields, overrides, want string }{
@@ -36,12 +38,12 @@ func TestNotes_ExplainNumbersThatMislead(t *testing.T) {
 	} {
 		set, err := parseOne(c.fields, c.overrides)
 		must(t, err)
-		notes := set.Domain("d").Notes()
+		notes := mistakesAndNotes(set.Domain("d"))
 		if c.want == "" && notes != nil || c.want != "" && (len(notes) != 1 || !strings.Contains(notes[0].Text, c.want)) {
 			t.Errorf("%s: got %v, want %q", c.fields, notes, c.want)
 		}
 		if warnings := set.Domain("d").Warnings(); warnings != nil {
-			t.Errorf("%s: check --strict would fail: %v", c.fields, warnings)
+			t.Errorf("%s: there is a warning too: %v", c.fields, warnings)
 		}
 	}
 }
@@ -62,12 +64,12 @@ func TestNotes_FindValidFilesThatDoNothing(t *testing.T) {
 		{"d", `endpoint_id: b, always: deny, match: {path: "/$PREFIX/a"}`, "", "the variable PREFIX"},
 		{"d", `endpoint_id: b, always: deny, match: {query: {env: "{{ .Values.env }}"}}`, "", "the variable .Values.env"},
 		{"d", `endpoint_id: b, always: deny, match: {path: "/odata/$metadata", query: {price: "$5"}}`, "", ""},
-		{"${DOMAIN}", "endpoint_id: b, always: deny, match: {path: /b}", "", "p.yaml: domain: nothing replaces the variable DOMAIN"},
+		{"${DOMAIN}", "endpoint_id: b, always: deny, match: {path: /b}", "", "p.yaml:1:9: nothing replaces the variable DOMAIN"},
 		{"d", "endpoint_id: b, always: deny, match: {path: /b}", `{when: {k: "${VIP}"}, always: admit}`, "p.yaml:3: nothing replaces the variable VIP"},
 	} {
 		set, err := policy.Parse("p.yaml", []byte("domain: "+c.domain+"\npolicies: ["+limited+", {"+c.policy+"}]\noverrides: ["+c.override+"]"))
 		must(t, err)
-		notes := set.Domain(c.domain).Notes()
+		notes := mistakesAndNotes(set.Domain(c.domain))
 		if c.want == "" && notes != nil || c.want != "" && (len(notes) != 1 || !strings.Contains(notes.Error(), c.want)) ||
 			strings.Contains(notes.Error(), "secret") {
 			t.Errorf("%s: got %v, want %q", c.policy, notes, c.want)
@@ -84,7 +86,7 @@ func TestParse_NamesAVariableThatMakesAPathInvalid(t *testing.T) {
 
 func TestResponse_RejectsWhatWouldBreakIt(t *testing.T) {
 	for response, want := range map[string]string{
-		"status: 503":                                         "want 401, 402, 403 or 429",
+		"status: 503":                                         "want 401, 402, 403, 411 or 429",
 		"jitter: 2h":                                          "want at most 1h",
 		"add_headers: {Content-Length: 5}":                    "would break the response",
 		"add_headers: {':status': 200}":                       "is no name of a header",
@@ -117,5 +119,35 @@ func TestResponse_OfAnOverrideIsPartOfTheVersion(t *testing.T) {
 	}
 	if len(versions) != 4 {
 		t.Errorf("four responses give %d versions", len(versions))
+	}
+}
+
+func TestMistakes_AdviseAnExemptionThatLoadsAndLiftsNoBlock(t *testing.T) {
+	const (
+		limit  = "match: {}, per: {c: client_address}, token_bucket: {rate: 1/s}, fail_mode: fail_open}, "
+		late   = "{endpoint_id: late, " + limit
+		early  = "{endpoint_id: early, before_auth: true, " + limit
+		banned = "{endpoint_id: banned, match: {client_address: 203.0.113.0/24}, always: deny}, "
+		health = "match: {path: /health}"
+		admins = "match: {claims: {role: admin}}"
+	)
+	for _, c := range []struct{ others, exempt, want, edit string }{
+		{late + banned, health, "Write replaces: [late]", "replaces: [late]"},
+		{banned, health, "Write replaces: [banned]", "replaces: [banned]"},
+		{early, health, "Write replaces: [early] and before_auth: true", "replaces: [early], before_auth: true"},
+		{early + late, admins, "Write replaces: [late]", "replaces: [late]"},
+		{early, admins, "decided before authentication", ""},
+	} {
+		findings := func(edit string) policy.Faults {
+			set, err := policy.Parse("p.yaml", []byte("{domain: d, policies: ["+c.others+"{endpoint_id: x, always: admit, "+c.exempt+", "+edit+"}]}"))
+			must(t, err)
+			return mistakesAndNotes(set.Domain("d"))
+		}
+		if got := findings(""); len(got) != 1 || !strings.Contains(got[0].Text, c.want) {
+			t.Errorf("%+v: got %v", c, got)
+		}
+		if got := findings(c.edit); c.edit != "" && got != nil {
+			t.Errorf("%+v: after the edit: %v", c, got)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package policy
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
@@ -79,7 +80,7 @@ func (l *linker) fold(e *overrideEntry, p *Policy) *overrideEntry {
 // notesOnCapitals notes each written descriptor that refines a derived one with a value that no request has.
 func (d *Domain) notesOnCapitals() (notes Faults) {
 	for _, p := range d.policies {
-		if p.Spec != nil || len(d.anyCase.ofAll) == 0 {
+		if p.Spec != nil || len(d.routed) == 0 {
 			continue
 		}
 		refined := d.Routed(p.Pattern.probe())
@@ -87,6 +88,10 @@ func (d *Domain) notesOnCapitals() (notes Faults) {
 			if refined.ignoresCase(m.key) && match.Fold(m.text) != m.text {
 				notes = append(notes, p.descriptor.fault(p.File, "%s never applies, because %s has ignore_case for the key "+
 					"%s: write its value in lower case", p.Endpoint.ID, refined.Endpoint.ID, m.key))
+			} else if k := refined.keyWithScheme(m.key); k != nil && k.Respell(m.text) != m.text {
+				scheme, _, _ := strings.Cut(k.Respell(m.text), " ")
+				notes = append(notes, p.descriptor.fault(p.File, "%s never applies, because %s has one spelling for each "+
+					"scheme in the key %s: write %s and one space", p.Endpoint.ID, refined.Endpoint.ID, m.key, scheme))
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"net/http"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -198,6 +199,9 @@ func (m *mapping) overrideResponse(form *overrideForm) {
 			fields.Refuse("is a field of the policy's response: move it there, or write add_headers", "headers")
 		}
 		form.response = new(fields.response())
+		if form.response.Status == http.StatusLengthRequired {
+			fields.Fault(fields.Get("status"), "status is 411, which only a policy can choose: write 401, 402, 403 or 429")
+		}
 		form.responseText = fingerprint.Of(form.response)
 	}
 }

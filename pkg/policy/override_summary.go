@@ -8,8 +8,6 @@ import (
 )
 
 // OverrideSummary is what the overrides of a policy can do to it.
-//
-// It is exported for the packages of this module, and a program that embeds the service does not need it.
 type OverrideSummary struct {
 	// Highest has Policy.Limits with the highest size and the highest rate that the policy or any override gives each.
 	Highest []limit.Limit
@@ -21,18 +19,9 @@ type OverrideSummary struct {
 	Since time.Time
 }
 
-// SummarizeOverrides returns the summary for a policy, whether or not its overrides have expired. For nil, it is that
-// of the overrides which name no policy.
-//
-// It is exported for the packages of this module, and a program that embeds the service does not need it.
-func (d *Domain) SummarizeOverrides(p *Policy) OverrideSummary {
-	return d.SummarizeOverridesAt(time.Time{}, p)
-}
-
-// SummarizeOverridesAt is SummarizeOverrides without the overrides that have expired at a time.
-//
-// It is exported for the packages of this module, and a program that embeds the service does not need it.
-func (d *Domain) SummarizeOverridesAt(at time.Time, p *Policy) OverrideSummary {
+// SummarizeOverrides returns the summary for a policy, without the overrides that have expired at a time. At the zero
+// time, none has. For a nil policy, it is the summary of the overrides which name no policy.
+func (d *Domain) SummarizeOverrides(at time.Time, p *Policy) OverrideSummary {
 	for _, s := range d.overrides.summaries[p] {
 		if !at.Before(s.Since) {
 			return s

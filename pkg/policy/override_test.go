@@ -56,7 +56,7 @@ func TestOverrides_EmptyAndExpiredListsAreValid(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if found := set.Domain("shop").Overrides(nil, []policy.Entry{{Key: "tenant", Value: "a"}}); len(found) > 0 {
+		if found := set.Domain("shop").Overrides(time.Time{}, nil, []policy.Entry{{Key: "tenant", Value: "a"}}); len(found) > 0 {
 			t.Errorf("%s matches", list)
 		}
 	}
@@ -98,7 +98,7 @@ func TestWarnings_FindWeakDenialsAndRangesAsText(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := set.Domain("shop").Warnings().Error(); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := append(set.Mistakes(), set.Domain("shop").Warnings()...).Error(); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%s: got %q, want %q", policies, got, want)
 		}
 	}

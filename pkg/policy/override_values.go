@@ -15,6 +15,8 @@ type keyReading struct {
 	isOnlyDerived, sharesMissing bool
 	// isOfTeams is true if only teams have the key. The source that one team chooses must not matter to the others.
 	isOfTeams bool
+	// hasScheme is true if one of them reads it from a header like authorization.
+	hasScheme bool
 }
 
 // addressKey is the key by which an override without a policy can name the client's address, whatever keys the
@@ -50,6 +52,7 @@ func keysOf(policies ...*Policy) map[string]keyReading {
 			}
 			k.isOnlyDerived = p.Spec != nil && (k.isOnlyDerived || !isKnown)
 			k.sharesMissing = k.sharesMissing || p.sharesMissing(m.key)
+			k.hasScheme = k.hasScheme || p.keyWithScheme(m.key) != nil
 			keys[m.key] = k
 		}
 	}
@@ -68,6 +71,17 @@ func (p *Policy) sourceOf(key string) match.Source {
 	return ""
 }
 
+// keyWithScheme returns the key of a name, if p reads it from a header like authorization. P can be nil.
+func (p *Policy) keyWithScheme(name string) *match.Key {
+	if p == nil || p.Spec == nil {
+		return nil
+	}
+	if i := slices.IndexFunc(p.Spec.Keys, func(k match.Key) bool { return k.Name == name && k.HasScheme() }); i >= 0 {
+		return &p.Spec.Keys[i]
+	}
+	return nil
+}
+
 // respell returns e with its values as requests have them, and warns of those that no request has. It returns a copy
 // if anything changes.
 func (l *linker) respell(e *overrideEntry, to *target) *overrideEntry {
@@ -81,6 +95,7 @@ func (l *linker) respell(e *overrideEntry, to *target) *overrideEntry {
 			continue
 		}
 		terms, warning := to.keys[t.key].spell(t)
+		terms = append(terms, to.keys[t.key].spellScheme(t)...)
 		switch key := e.form.keys[t.key].text; {
 		case warning != "":
 		case to.policy != nil:
@@ -123,7 +138,7 @@ func (d *Domain) notesOnEmptyValues() (notes Faults) {
 	return notes
 }
 
-const emptyValueNote = "unlike in 0.14.0, an empty value matches a request without this key only in a policy with " +
+const emptyValueNote = "an empty value matches a request without this key only in a policy with " +
 	"if_missing: share. Other policies with the key deny such a request, unless they have if_missing: skip, and other " +
 	"routes ignore this list. Remove the value, or write (missing) if you mean the policies with share"
 
@@ -154,6 +169,15 @@ func (k keyReading) spell(t term) (terms []term, warning string) {
 		}
 	}
 	return terms, warning
+}
+
+// spellScheme returns t with its scheme as requests have it, if that is another text.
+func (k keyReading) spellScheme(t term) []term {
+	if !k.hasScheme || match.WithUsualScheme(t.value) == t.value {
+		return nil
+	}
+	t.value = match.WithUsualScheme(t.value)
+	return []term{t}
 }
 
 // spellForEach returns terms that hold for one source each. It warns only if the value suits none of the sources.

@@ -281,7 +281,7 @@ func TestOverrides_ReadTimesAsLibrariesWriteThem(t *testing.T) {
 		"null":                             {},
 	} {
 		d, _ := parseKeyed(t, "- {when: {tenant: a}, always: deny, until: "+text+"}")
-		if got := d.Overrides(nil, descriptor("tenant", "a"))[0].Until; !got.Equal(want) {
+		if got := d.Overrides(time.Time{}, nil, descriptor("tenant", "a"))[0].Until; !got.Equal(want) {
 			t.Errorf("%s is %v, want %v", text, got, want)
 		}
 	}

@@ -161,10 +161,7 @@ func pricedSpellings(k match.Key, t term) (values []string, note string) {
 		terms = []term{t}
 	}
 	for _, spelled := range terms {
-		if k.IgnoreCase {
-			spelled.value = match.Fold(spelled.value)
-		}
-		values = append(values, spelled.value)
+		values = append(values, k.Respell(spelled.value))
 	}
 	return values, note
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/base/filestat"
+	"github.com/honestlimit/ratelimit/internal/base/textfile"
 	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
@@ -44,12 +45,10 @@ func (o ownFormat) Skipped(dir string) (skipped Faults) {
 		}
 		if info, err := os.Stat(name); err == nil && info.IsDir() {
 			if below, _ := o.Files(name); len(below) > 0 {
-				skipped = append(skipped, Fault{File: name, Text: "subdirectories are not read: pass it as another path"})
+				skipped = append(skipped, Fault{File: name, Text: skippedDirectory})
 			}
 		} else if lower := strings.ToLower(ext); lower == ".json" || lower != ext && (lower == ".yaml" || lower == ".yml") {
-			skipped = append(skipped, Fault{
-				File: name, Text: "the file is not read: rename it to *.yaml, or pass it as another path",
-			})
+			skipped = append(skipped, Fault{File: name, Text: skippedFile})
 		}
 	}
 	return skipped
@@ -93,7 +92,7 @@ func readFile(name string, most int64) File {
 	return File{Name: name, Content: content}
 }
 
-// readRegular reads a file up to one byte more than it may have.
+// readRegular reads the text of a file up to one byte more than it may have.
 func readRegular(name string, most int64) ([]byte, error) {
 	info, err := os.Stat(name)
 	if err != nil {
@@ -108,7 +107,7 @@ func readRegular(name string, most int64) ([]byte, error) {
 	}
 	defer f.Close()
 	content := bytes.NewBuffer(make([]byte, 0, min(info.Size(), most+1)+bytes.MinRead))
-	_, err = content.ReadFrom(io.LimitReader(f, most+1))
+	_, err = content.ReadFrom(io.LimitReader(textfile.NewReader(f), most+1))
 	return content.Bytes(), err
 }
 

@@ -94,16 +94,11 @@ func (o Outcome) String() string {
 // NewSource returns a Source that has loaded nothing yet. Path is a file or a directory, as for Load. Every Reload
 // calls onReload with what it returns, when the policies are in force. It must not call Reload, and can be nil.
 func NewSource(path string, onReload func(Status)) (*Source, error) {
-	return NewSourceAs(Own, path, onReload)
+	return NewSourceOf(Own, []string{path}, onReload)
 }
 
-// NewSourceAs is NewSource for files that are written in another way. Format can be nil if the policies come from
-// elsewhere, and are given to Install. Path tells people where then.
-func NewSourceAs(format Format, path string, onReload func(Status)) (*Source, error) {
-	return NewSourceOf(format, []string{path}, onReload)
-}
-
-// NewSourceOf is NewSourceAs for several paths, whose files belong together as if they were in one directory.
+// NewSourceOf is NewSource for any format and for several paths, whose files belong together as if they were in one
+// directory. Format can be nil if the policies are given to Install. The path then tells people where they come from.
 func NewSourceOf(format Format, paths []string, onReload func(Status)) (*Source, error) {
 	if len(paths) == 0 || slices.Contains(paths, "") {
 		return nil, errors.New("policy: path is empty")
@@ -164,8 +159,6 @@ func (s *Source) Reload() Status {
 }
 
 // BeforeReload has notify called when a reload begins to read the files. It must be called before the first one.
-//
-// It is exported for the packages of this module, and a program that embeds the service does not need it.
 func (s *Source) BeforeReload(notify func()) { s.beforeReload = notify }
 
 func (s *Source) reload() Status {

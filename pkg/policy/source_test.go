@@ -114,7 +114,7 @@ func TestLoad_directory(t *testing.T) {
 	write(t, dir, ".d.yaml", "not a policy file")
 	write(t, dir, "README.md", "not a policy file")
 	must(t, os.Mkdir(filepath.Join(dir, "e.yaml"), 0o755))
-	set, err := policy.Load(dir)
+	set, err := policy.Load(policy.Own, dir)
 	must(t, err)
 	if got := len(set.Domain("mesh").Policies()); got != 2 {
 		t.Errorf("mesh has %d policies, want 2", got)
@@ -128,7 +128,7 @@ func TestLoad_severalPaths(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
 	write(t, dir, "a.yaml", domainFile("mesh", "a", 1))
 	write(t, other, "b.yaml", domainFile("mesh", "b", 2))
-	set, err := policy.Load(dir, filepath.Join(other, "b.yaml"))
+	set, err := policy.Load(policy.Own, dir, filepath.Join(other, "b.yaml"))
 	must(t, err)
 	if got := len(set.Domain("mesh").Policies()); got != 2 {
 		t.Errorf("mesh has %d policies, want 2", got)
@@ -178,7 +178,7 @@ DIR/c.yaml:5:26: rate is "-1/s": want a rate like 10/s, 0.5/s, 100 per minute, 1
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
 			tt.setup(t, dir)
-			_, err := policy.Load(dir)
+			_, err := policy.Load(policy.Own, dir)
 			if err == nil {
 				t.Fatal("Load found no fault")
 			}
@@ -361,7 +361,7 @@ func TestSource_Reload_sameContentIsUnchanged(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, "a.yaml", domainFile("mesh", "a", 1))
 	s := loaded(t, dir, nil)
-	since, version := s.Current().Domain("mesh").LoadedAt(), s.Current().Version()
+	since, version := s.Status().Domains[0].LoadedAt, s.Current().Version()
 	write(t, dir, "a.yaml", "# moved down\n"+domainFile("mesh", "a", 1))
 	r := s.Reload()
 	wantOutcomes(t, r, map[string]string{"mesh": "unchanged"})
@@ -369,8 +369,8 @@ func TestSource_Reload_sameContentIsUnchanged(t *testing.T) {
 		t.Errorf("Version = %s, want %s", r.Version, version)
 	}
 	d := s.Current().Domain("mesh")
-	if !d.LoadedAt().Equal(since) {
-		t.Errorf("LoadedAt = %v, want %v", d.LoadedAt(), since)
+	if got := r.Domains[0].LoadedAt; !got.Equal(since) {
+		t.Errorf("LoadedAt = %v, want %v", got, since)
 	}
 	if got := d.Policies()[0].Line; got != 4 {
 		t.Errorf("Line = %d, want 4, where the policy is now", got)
@@ -671,7 +671,7 @@ func TestLoad_readsAllFilesOfOneMoment(t *testing.T) {
 }
 
 func loadTwo(t *testing.T, dir string) {
-	set, err := policy.Load(dir)
+	set, err := policy.Load(policy.Own, dir)
 	switch {
 	case err != nil && !strings.Contains(err.Error(), "keep changing"):
 		t.Errorf("Load = %v", err)

@@ -2,8 +2,7 @@ package policy
 
 import "github.com/honestlimit/ratelimit/internal/policy/match"
 
-// Team is one entry of teams. It is exported for the packages of this module. The type of Match is internal,
-// so the members of that can change in any release.
+// Team is one entry of teams.
 type Team struct {
 	Name, Directory string
 	Match           []match.Alternative
@@ -12,8 +11,6 @@ type Team struct {
 }
 
 // Teams returns the teams of d by name. There are none if d is nil.
-//
-// It is exported for the packages of this module, and a program that embeds the service does not need it.
 func (d *Domain) Teams() map[string]Team {
 	if d == nil {
 		return nil

@@ -88,13 +88,14 @@ func TestTeams_RejectWhatReachesOutside(t *testing.T) {
 		{"overrides: [{policy: all, when: {ip: 10.0.0.1}, always: admit}]", "no policy of the team"},
 		{"{domain: mseh, policies: []}", `the team search is in "mesh"`},
 		{"{shard_by: [ip], policies: []}", "whole domain"},
+		{"{deny: over_limit, policies: []}", "whole domain"},
 		{"teams: [{directory: x, match: {}, if_invalid: skip}]", "cannot have teams"},
 		{"", "the file is empty"},
 	} {
 		m := newTeamsDir(t)
 		m.put("all.yaml", limited("all", "per: {ip: client_address}"))
 		m.put("search/a.yaml", c.content)
-		if _, err := policy.Load(m.dir); err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "search/a.yaml") {
+		if _, err := policy.Load(policy.Own, m.dir); err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "search/a.yaml") {
 			t.Errorf("%s\ngot %v, want %q", c.content, err, c.want)
 		}
 		m.want(m.start(""), "valid skipped all(all requests)")
@@ -127,7 +128,7 @@ func TestTeams_CoverExactlyTheRequestsOfBothMatches(t *testing.T) {
 		own := alternative("/", "/A", "/a/b", "/a/b/c", "/b", `"/{p}"`, `"/a/{p}"`, `"/{p}/b"`)
 		m.put("teams.yaml", "{domain: mesh, teams: [{directory: search, if_invalid: skip, match: "+scope+"}]}")
 		m.put("search/a.yaml", limited("search.a", "match: "+own))
-		joined, err := policy.Load(m.dir)
+		joined, err := policy.Load(policy.Own, m.dir)
 		if err != nil {
 			continue
 		}
@@ -200,7 +201,7 @@ func TestTeams_CannotBreakOrWidenThePlatformsOverrides(t *testing.T) {
 	s := m.start("")
 	d := s.Current().Domain("mesh")
 	found := func(ip, tenant string) *policy.Override {
-		all := d.Overrides(nil, []policy.Entry{{Key: "endpoint_id", Value: "search.a"}, {Key: "ip", Value: ip}, {Key: "tenant", Value: tenant}})
+		all := d.Overrides(time.Time{}, nil, []policy.Entry{{Key: "endpoint_id", Value: "search.a"}, {Key: "ip", Value: ip}, {Key: "tenant", Value: tenant}})
 		if len(all) != 1 {
 			t.Fatalf("%s and %s have %d overrides", ip, tenant, len(all))
 		}
@@ -265,7 +266,7 @@ func TestTeams_TheKeysOfOneChangeNoOverrideForAnother(t *testing.T) {
 	for _, name := range []string{"other", "org", "user", "client", "ip", "client_address"} {
 		for _, source := range []string{"{header: x-k}", "{path_param: p}", "client_address", "host"} {
 			m.put("pdftalk/a.yaml", limited("pdftalk.a", `match: {path: "/ocr/{p}"}, per: {`+name+": "+source+"}"))
-			set, err := policy.Load(m.dir)
+			set, err := policy.Load(policy.Own, m.dir)
 			must(t, err)
 			d := set.Domain("mesh")
 			var got []int
@@ -275,7 +276,7 @@ func TestTeams_TheKeysOfOneChangeNoOverrideForAnother(t *testing.T) {
 				{{Key: "endpoint_id", Value: "all"}, {Key: "ip", Value: "192.0.2.7"}},
 				{{Key: "client", Value: "192.0.2.7"}}, // of a request that no policy covers
 			} {
-				got = append(got, len(d.Overrides(nil, descriptor)))
+				got = append(got, len(d.Overrides(time.Time{}, nil, descriptor)))
 			}
 			isNoAddress := func(k match.Key) bool { return k.Source != match.ClientAddress }
 			listed := d.Index().Listed()
@@ -336,7 +337,7 @@ func TestTeams_BoundTheLimitsOfOneRequest(t *testing.T) {
 	} {
 		m := newTeamsDir(t)
 		m.put("search/a.yaml", many(c.count, c.fields))
-		_, err := policy.Load(m.dir)
+		_, err := policy.Load(policy.Own, m.dir)
 		if (err == nil) != c.isValid || err != nil && !strings.Contains(err.Error(), "at most 500 may: give each policy") {
 			t.Errorf("%d policies with %s: %.300v", c.count, c.fields, err)
 		}
@@ -383,7 +384,7 @@ func TestTeams_TheShareBoundsTheCompiledPolicies(t *testing.T) {
 		m := newTeamsDir(t)
 		m.put("teams.yaml", "{domain: mesh, teams: [{directory: search, if_invalid: skip, match: "+c.scope+"}]}")
 		m.put("search/a.yaml", many(1000, "match: "+c.own))
-		set, err := policy.Load(m.dir)
+		set, err := policy.Load(policy.Own, m.dir)
 		if (err == nil) != c.isValid || err != nil && !strings.Contains(err.Error(), "hosts and alternatives") {
 			t.Errorf("%.40s within %.40s: %.300v", c.own, c.scope, err)
 		}

@@ -3,11 +3,9 @@ package policy
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -44,29 +42,6 @@ var warnings = [...]struct {
 		func(p *Policy) bool { return len(p.Replaces) > 0 && !p.Shadow && p.Spec == nil },
 		"replaces applies to one call. If Envoy sends refunds or usage reports, send this policy's descriptor with them",
 	},
-	{
-		(*Policy).resetsSharedBucket,
-		"an attacker can clear the failures by logging in to an account of their own, which has the same bucket. " +
-			"Add a key for the account to per, or remove reset_status",
-	},
-}
-
-// clientHeaders tell where a request comes from or goes to, and not which account it is for.
-var clientHeaders = []string{
-	"cf-connecting-ip", "forwarded", "origin", "referer", "true-client-ip", "user-agent", "x-client-ip",
-	"x-envoy-external-address", "x-forwarded-for", "x-forwarded-host", "x-real-ip",
-}
-
-// resetsSharedBucket tells whether p has reset_status, and no key that could tell one account from another.
-func (p *Policy) resetsSharedBucket() bool {
-	if p.Spec == nil || p.Spec.Cost.Usage.Resets == nil {
-		return false
-	}
-	return !slices.ContainsFunc(p.Spec.Keys, func(k match.Key) bool {
-		isOfClient := k.Source == match.ClientAddress || k.Source == match.Host ||
-			k.Source == match.Header && slices.Contains(clientHeaders, k.Field)
-		return !k.Shared && !isOfClient
-	})
 }
 
 // MayCountCostByMistake tells whether p has several limits that count reported usage, without saying so. One of them is
@@ -97,52 +72,10 @@ func (d *Domain) Warnings() (found Faults) {
 		}
 		found = append(found, Fault{File: p.File, Line: p.Line, Text: p.Endpoint.ID + others + ": " + w.text})
 	}
-	return slices.Concat(found, d.weakDenials(), d.idleRanges(), d.splitPlans(), d.literalPatterns(),
-		d.overlappingDelays(), d.emptiedQueues())
-}
-
-// routeParameter is a path parameter as many web frameworks write it.
-var routeParameter = regexp.MustCompile(`/:(\w+)`)
-
-// literalPatterns finds what an author may mean as a pattern in match or except, where it is compared as text.
-func (d *Domain) literalPatterns() (found Faults) {
 	for _, p := range d.policies {
-		s := p.Spec
-		if s == nil {
-			continue
-		}
-		for _, a := range slices.Concat(s.Alternatives, s.Except) {
-			for _, text := range literalsIn(&a) {
-				found = append(found, Fault{File: p.File, Line: p.Line, Text: p.Endpoint.ID + ": " + text})
-			}
-		}
+		found = append(found, p.named(p.warnings)...)
 	}
-	return found
-}
-
-func literalsIn(a *match.Alternative) (texts []string) {
-	switch path := a.Path.Shown(); {
-	case routeParameter.MatchString(path):
-		texts = append(texts, fmt.Sprintf("%s is compared as text. For a parameter, write %q",
-			path, routeParameter.ReplaceAllString(path, "/{$1}")))
-	case a.Path.IsPrefix && strings.ContainsAny(path[len(path)-1:], ".:-_"):
-		texts = append(texts, fmt.Sprintf("path_prefix %s matches only whole segments. For all that begin so, write %q",
-			path, path+"{rest}"))
-	}
-	for _, method := range a.Methods {
-		if method == "ANY" || method == "ALL" {
-			texts = append(texts, "the method "+method+" is compared as text. For all methods, leave out methods")
-		}
-	}
-	for _, c := range a.Conditions {
-		for _, value := range c.Values {
-			if strings.Contains(value, "*") && value != "*/*" { // That is a value of the header accept.
-				texts = append(texts, fmt.Sprintf("the * in the value of %v is compared as text. "+
-					"For a wildcard, write {wildcard: VALUE}, in which only * is special", c.Attribute)) // The value may be a secret.
-			}
-		}
-	}
-	return texts
+	return slices.Concat(found, d.weakDenials(), d.splitPlans(), d.overlappingDelays(), d.emptiedQueues())
 }
 
 // weakDenials finds policies that deny everything, but can lose to another.
@@ -202,20 +135,6 @@ func (m Matcher) overlaps(o Matcher) bool {
 		return (strings.HasPrefix(a.prefix, b.prefix) || strings.HasPrefix(b.prefix, a.prefix)) &&
 			(strings.HasSuffix(a.suffix, b.suffix) || strings.HasSuffix(b.suffix, a.suffix))
 	}
-}
-
-// idleRanges finds CIDR ranges in descriptors, where they are compared as text. Only Envoy's action
-// masked_remote_address sends such a text.
-func (d *Domain) idleRanges() (found Faults) {
-	for _, p := range d.policies {
-		if slices.ContainsFunc(p.Pattern, func(m Matcher) bool {
-			return m.key != "masked_remote_address" && rangeForm.MatchString(m.text)
-		}) {
-			found = append(found, Fault{File: p.File, Line: p.Line, Text: p.Endpoint.ID +
-				": a CIDR range in a descriptor is compared as text, and matches no address. Put it into an override"})
-		}
-	}
-	return found
 }
 
 // splitPlans finds policies whose overrides go by a key like plan, which is also part of the bucket's name.

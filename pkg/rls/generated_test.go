@@ -265,12 +265,12 @@ type oneSet struct{ set *policy.Set }
 
 func (o oneSet) Current() *policy.Set { return o.set }
 
-// admitAll is a Decider.
+// admitAll is an executor.
 type admitAll struct{}
 
-func (admitAll) Decide(_ context.Context, _ []limit.Charge, results []limit.Result) failure.Decision {
-	for i := range results {
-		results[i] = limit.Result{Allowed: true, Remaining: 5}
+func (admitAll) Execute(_ context.Context, p *failure.Plan) failure.Decision {
+	for _, op := range p.Operations {
+		op.Result = limit.Result{Allowed: true, Remaining: 5}
 	}
 	return failure.Decision{Reason: failure.Allowed, Allowed: true}
 }

@@ -62,23 +62,31 @@ func parsed(tb testing.TB, file string) fixed {
 	return fixed{set}
 }
 
-// decider decides by a function, and keeps a copy of what it was asked last.
+// decider is an executor that decides by a function, and keeps a copy of what it was asked last.
 type decider struct {
 	decide func(charges []limit.Charge, results []limit.Result) failure.Decision
 
 	mu    sync.Mutex
-	asked []limit.Charge
+	asked []failure.Operation
 	calls int
 }
 
-func (d *decider) Decide(
-	_ context.Context, charges []limit.Charge, results []limit.Result,
-) failure.Decision {
+func (d *decider) Execute(_ context.Context, p *failure.Plan) failure.Decision {
+	var asked []failure.Operation
+	var charges []limit.Charge
+	for _, op := range p.Operations {
+		asked, charges = append(asked, *op), append(charges, op.Charge)
+	}
 	d.mu.Lock()
-	d.asked = append([]limit.Charge(nil), charges...)
+	d.asked = asked
 	d.calls++
 	d.mu.Unlock()
-	return d.decide(charges, results)
+	results := make([]limit.Result, len(charges))
+	decision := d.decide(charges, results)
+	for i, op := range p.Operations {
+		op.Result = results[i]
+	}
+	return decision
 }
 
 // admitting admits everything, with 7 tokens remaining and 1.5 s until the reset.
@@ -91,7 +99,7 @@ func admitting() *decider {
 	}}
 }
 
-func newServer(tb testing.TB, d rls.Decider, cfg rls.Config) *rls.Server {
+func newServer(tb testing.TB, d failure.Executor, cfg rls.Config) *rls.Server {
 	tb.Helper()
 	s, err := rls.New(parsed(tb, mesh), d, cfg)
 	if err != nil {

@@ -31,7 +31,7 @@ import (
 func TestNew_RefusesMissingParts(t *testing.T) {
 	for name, make := range map[string]func() (*rls.Server, error){
 		"no policies": func() (*rls.Server, error) { return rls.New(nil, admitting(), rls.Config{}) },
-		"no decider":  func() (*rls.Server, error) { return rls.New(parsed(t, mesh), nil, rls.Config{}) },
+		"no executor": func() (*rls.Server, error) { return rls.New(parsed(t, mesh), nil, rls.Config{}) },
 	} {
 		if _, err := make(); err == nil {
 			t.Errorf("%s: New() = nil error, want one", name)
@@ -214,19 +214,28 @@ func TestServer_RepeatsTheRequestInMetadata(t *testing.T) {
 	}
 }
 
+// denyingSecond is a store in which only the second bucket of a call is used up.
+type denyingSecond struct{}
+
+func (denyingSecond) Submit(c *failure.Call) {
+	for i := range c.Results {
+		c.Results[i].Allowed = i != 1
+	}
+	c.Finish()
+}
+
+// Only the quota of the tenant for the first model is used up.
 func TestServer_JudgesEachGroupOfQuotas(t *testing.T) {
 	file := "domain: mesh\npolicies:\n"
 	for _, keys := range []string{"{key: model}", "{key: model}, {key: tenant}"} {
 		file += fmt.Sprintf("  - {endpoint_id: e%d, descriptor: [%s], fixed_window: {limit: 9, window: 1d}, "+
 			"fail_mode: fail_open, quota: true, quota_by: [model]}\n", len(keys), keys)
 	}
-	d := &decider{decide: func(charges []limit.Charge, results []limit.Result) failure.Decision {
-		for i := range charges { // Only the quota of the tenant for the first model is used up.
-			results[i].Allowed = i != 1
-		}
-		return failure.Summarize(charges, results)
-	}}
-	s, err := rls.New(parsed(t, file), d, rls.Config{})
+	guard, err := failure.NewGuard(denyingSecond{}, nil, metering(true), failure.GuardConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := rls.New(parsed(t, file), guard, rls.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

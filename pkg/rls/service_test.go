@@ -127,8 +127,6 @@ type hanging struct{}
 
 func (hanging) Submit(*failure.Call) {}
 
-var _ rls.Decider = (*decider)(nil)
-
 // A policy limits what runs at once beside what comes in an hour. The end of a request gives back only the first.
 func TestServer_LimitsWhatRunsAtOnce(t *testing.T) {
 	s := onMemory(t)

@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
-	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/rls"
 )
 
@@ -27,7 +26,7 @@ func (f failing) Submit(c *failure.Call) { c.Fail(failure.Cause(f)) }
 // metering is an emergency limiter that has tokens left, or a wait of 1.2 s.
 type metering bool
 
-func (m metering) Take([]limit.Charge) (time.Duration, int, bool) {
+func (m metering) Take([]failure.FallbackCharge) (time.Duration, int, bool) {
 	if m {
 		return 0, 0, true
 	}

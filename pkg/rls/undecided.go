@@ -16,7 +16,7 @@ const (
 	maxTextShown      = 100 // bytes of a key or a domain
 )
 
-// Stats tells of what a Server did not hand to its Decider.
+// Stats tells of what a Server did not hand to its executor.
 type Stats struct {
 	// Unmatched counts the descriptors that no policy governed, which were not limited, for each configured domain and
 	// for policy.OtherDomain.

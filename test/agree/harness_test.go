@@ -217,7 +217,7 @@ func (s *stack) prepare(t *testing.T, c *draw.Case, name, domain string, send ge
 		t.Log(err)
 		return nil
 	}
-	tr.warnings = g.Warnings
+	tr.warnings = slices.Concat(g.Mistakes, g.Warnings)
 	return tr
 }
 

@@ -25,7 +25,8 @@ import (
 )
 
 func checkLint(t *testing.T, tr *trial) *finding {
-	found, err := lint.Run(lint.Config{Files: []string{kit.TempFile(t, "envoy.yaml", tr.config)}, Policies: tr.set})
+	file := kit.TempFile(t, "envoy.yaml", tr.config)
+	found, err := lint.Run(lint.Config{Files: []string{file}, Policies: tr.set, AcceptsMistakes: true}) // They are random.
 	if err != nil {
 		return &finding{kind: "lint cannot read the output of generate", text: err.Error()}
 	}

@@ -18,8 +18,8 @@ const module = "github.com/honestlimit/ratelimit/"
 
 // layers has the folders of each layer, lowest first, as docs/internals/architecture.md describes them.
 var layers = [][]string{
-	{"internal/base", "envoy", "deploy/redis"},
-	{"internal/bucket", "pkg/limit", "scripts"},
+	{"internal/base", "deploy/redis"},
+	{"pkg/limit", "scripts"},
 	{"internal/policy", "pkg/policy"},
 	{"internal/engine", "pkg/failure", "pkg/memstore", "pkg/emergency"},
 	{"internal/redis"},

@@ -112,7 +112,7 @@ func pauseFor(length time.Duration) func(*fleet) {
 		f.offer(load, time.Second/2)
 		f.redis.Freeze()
 		f.offer(load, length)
-		hasBacklog := func(r *replica) bool { return r.guard.Late().Waiting > 0 }
+		hasBacklog := func(r *replica) bool { return r.guard.Deferred().Waiting > 0 }
 		if f.count(hasBacklog) < f.replicas {
 			f.Fatal("a replica has no backlog")
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 var seed = flag.Uint64("seed", 1, "of the times of the requests, and of their replicas")
@@ -124,7 +125,8 @@ func (f *fleet) check(r *replica, client string) failure.Decision {
 func (f *fleet) decide(r *replica, charges ...limit.Charge) failure.Decision {
 	ctx, cancel := context.WithTimeout(context.Background(), f.timeout)
 	defer cancel()
-	return r.guard.Decide(ctx, charges, make([]limit.Result, len(charges)))
+	d, _ := storetest.Execute(ctx, r.guard, charges...)
+	return d
 }
 
 func (o *outcome) note(d failure.Decision, wait time.Duration) {

@@ -69,7 +69,7 @@ type replica struct {
 type proxy struct {
 	*lab.Process
 	edge, admin string
-	links       []*lab.Proxy
+	links       []*labtest.Proxy
 }
 
 type object = map[string]any

@@ -16,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
@@ -48,7 +47,7 @@ type fault struct {
 	isLatent bool
 }
 
-func eachLink(do func(*lab.Proxy)) func(*deployment) {
+func eachLink(do func(*labtest.Proxy)) func(*deployment) {
 	return func(d *deployment) {
 		for _, link := range d.proxies[0].links {
 			do(link)
@@ -56,7 +55,9 @@ func eachLink(do func(*lab.Proxy)) func(*deployment) {
 	}
 }
 
-func delay(by time.Duration) func(*deployment) { return eachLink(func(l *lab.Proxy) { l.Delay(by) }) }
+func delay(by time.Duration) func(*deployment) {
+	return eachLink(func(l *labtest.Proxy) { l.Delay(by) })
+}
 
 func editing(old, replacement string) func(*deployment) {
 	return func(d *deployment) {
@@ -92,21 +93,21 @@ func editingProxy(old, replacement string) func(*deployment) {
 }
 
 var (
-	heal        = eachLink((*lab.Proxy).Heal)
+	heal        = eachLink((*labtest.Proxy).Heal)
 	regenerate  = editing("", "")
 	doesNothing = func(*deployment) {}
 )
 
 var faults = map[string]fault{
 	"all proxies are cut off": {
-		setup: setup{timeout: time.Second}, begin: eachLink((*lab.Proxy).Blackhole), repair: heal,
+		setup: setup{timeout: time.Second}, begin: eachLink((*labtest.Proxy).Blackhole), repair: heal,
 		kind: "proxies_gone", severity: amber, cause: "shop", envoyAlert: noAnswer,
 	},
 	"one of two proxies is cut off": {
 		setup: setup{timeout: time.Second}, repair: heal, envoyAlert: noAnswer,
 		begin: func(d *deployment) {
 			d.restartProxy(1, nil)
-			eachLink((*lab.Proxy).Blackhole)(d)
+			eachLink((*labtest.Proxy).Blackhole)(d)
 		},
 	},
 	"the circuit breaker of Envoy overflows": {
@@ -158,7 +159,7 @@ var faults = map[string]fault{
 	},
 	"the domain is renamed": {
 		begin: func(d *deployment) { d.editPolicies("shop", "store") }, repair: func(d *deployment) { d.editPolicies("", "") },
-		kind: "stale_proxies", severity: red, cause: "not configured",
+		kind: "stale_proxies", severity: red, cause: "not configured", envoyAlert: noAnswer,
 	},
 	"Envoy describes no requests": {
 		begin: func(d *deployment) {

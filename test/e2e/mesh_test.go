@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/honestlimit/ratelimit/envoy"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
+	"github.com/honestlimit/ratelimit/test/lib/exampleenvoy"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/test/lib/standin"
@@ -116,7 +116,7 @@ func (m *mesh) startEnvoy(t *testing.T, cfg meshConfig) {
 	dir := t.TempDir()
 	m.issuer = kit.Issuer(t, dir)
 	addrs := kit.Addresses(t, 3)
-	text, err := envoy.Render(envoy.Config{
+	text, err := exampleenvoy.Render(exampleenvoy.Config{
 		Listen: addrs[0], Admin: addrs[1], RateLimit: addrs[2], KeySet: filepath.Join(dir, standin.KeySetFile),
 		PDFTalk: kit.Backend(t, m.backends[pdftalk.service]), Resumint: kit.Backend(t, m.backends[resumint.service]),
 	})

@@ -112,7 +112,7 @@ func killed(t *testing.T, s *secrets) faultyStore {
 }
 
 // networkFault is a Redis behind a network that a fault of its own befalls.
-func networkFault(fail func(*lab.Proxy)) newFaultyStore {
+func networkFault(fail func(*labtest.Proxy)) newFaultyStore {
 	return func(t *testing.T, s *secrets) faultyStore {
 		st := newStore(t, s)
 		p := labtest.NewProxy(t, st.Network(), st.Addr())

@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
@@ -96,14 +95,14 @@ var rows = []row{
 	// Timeouts: the budget cannot be met.
 	{"frozen Redis", frozen, timeout, failClosed, anyTimeout, nil},
 	{
-		"always too late", networkFault(func(p *lab.Proxy) { p.Delay(slowReply) }),
+		"always too late", networkFault(func(p *labtest.Proxy) { p.Delay(slowReply) }),
 		timeout, failClosed, anyTimeout, nil,
 	},
 	{
-		"replies drip byte by byte", networkFault(func(p *lab.Proxy) { p.Drip(100 * time.Millisecond) }),
+		"replies drip byte by byte", networkFault(func(p *labtest.Proxy) { p.Drip(100 * time.Millisecond) }),
 		timeout, failClosed, anyTimeout, nil,
 	},
-	{"half-open connection", networkFault((*lab.Proxy).Blackhole), timeout, failClosed, anyTimeout, nil},
+	{"half-open connection", networkFault((*labtest.Proxy).Blackhole), timeout, failClosed, anyTimeout, nil},
 
 	// The store cannot be reached.
 	{"killed Redis", killed, connection, failClosed, "dial", lost("dial")},

@@ -29,7 +29,7 @@ func TestPacketLoss_LeaksNoSlot(t *testing.T) {
 		if d := execute(t, guard, oneSlot.Acquire(1)); d.Answer() != failure.Unavailable {
 			t.Fatalf("got %+v, want a 503", d)
 		}
-		labtest.Eventually(t, "the slot to be released", func() bool { return guard.Late().Made == 1 })
+		labtest.Eventually(t, "the slot to be released", func() bool { return guard.Deferred().Made == 1 })
 		endLoss()
 		wantFreeSlot(t, server, access)
 	})

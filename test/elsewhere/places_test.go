@@ -4,7 +4,9 @@ package elsewhere_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -118,12 +120,21 @@ func TestProxy_ClosesIdleConnections(t *testing.T) {
 	// attempt has a new service, because one that keeps losing its connections backs off.
 	labtest.Eventually(t, "half of the connections to be replaced within 250ms", func() bool {
 		proxy := labtest.NewProxy(t, server.Network(), server.Addr())
-		s := serve(t, "--redis", "redis://"+proxy.Addr(), "--redis-connections", "9")
+		var mu sync.Mutex
+		var dialed []time.Time
+		dials := func() []time.Time { mu.Lock(); defer mu.Unlock(); return slices.Clone(dialed) }
+		front := labtest.NewBalancer(t, func() string {
+			mu.Lock()
+			defer mu.Unlock()
+			dialed = append(dialed, time.Now())
+			return proxy.Addr()
+		})
+		s := serve(t, "--redis", "redis://"+front, "--redis-connections", "9")
 		s.await(t, `"connections_ready": 9`, "/state")
-		opened, closed := len(proxy.Dials()), time.Now()
+		opened, closed := len(dials()), time.Now()
 		proxy.Cut()
-		labtest.Eventually(t, "new connections", func() bool { return len(proxy.Dials()) >= opened+9 })
-		took := proxy.Dials()[opened+4].Sub(closed)
+		labtest.Eventually(t, "new connections", func() bool { return len(dials()) >= opened+9 })
+		took := dials()[opened+4].Sub(closed)
 		t.Logf("half of the connections were replaced after %v", took)
 		s.mustDecide(t)
 		kit.Check(t, s.Stop())

@@ -111,7 +111,7 @@ func TestTheEndOfARequestDecidesItsCost(t *testing.T) {
 	addrs := kit.Addresses(t, 3)
 	s := &stack{client: client{t: t, addr: addrs[0]}, redis: kit.Redis(t), policies: kit.TempFile(t, "policies.yaml", file(
 		"endpoint_id: witness, match: {path_prefix: /}, before_auth: true, running: {limit: 9, for_at_most: 1h}", // It counts the ends.
-		policy("login", "response_status: [4xx], reset_status: [200, 404], estimate: 30"),
+		policy("login", "response_status: [4xx], reset_status: [!!str 200, 404], estimate: 30"),
 		policy("chat", "response_metadata: {'llm:in': 0.5, 'llm:out': 1.5}, estimate: 20"),
 		policy("stream", "response_metadata: {'llm:in': 2, 'llm:out': 0}, included: {'llm:out': 'llm:in'}, final: 'llm:done', estimate: 20"),
 		policy("draft", "response_header: {x-in: 1, x-out: 2}, estimate: 20"),

@@ -19,12 +19,12 @@ import (
 
 var earlyPolicy = "endpoint_id: early, before_auth: true, " + perAddress + daily(1000)
 
-// wantHarm checks that generate has warned of the listener "harmed" alone, and that lint --strict fails for it.
-func (s *site) wantHarm(warnings, text string) {
+// wantHarm checks that generate has named the listener "harmed" alone, and that lint gives it a status.
+func (s *site) wantHarm(warnings, status, text string) {
 	s.t.Helper()
 	said, passes := s.lint("envoy.yaml")
 	wantText(s.t, "generate", warnings, "listener harmed: "+text)
-	wantText(s.t, "lint", strings.Join(strings.Fields(said), " "), "WARN side-effect listener harmed: "+text)
+	wantText(s.t, "lint", strings.Join(strings.Fields(said), " "), status+" side-effect listener harmed: "+text)
 	if passes || strings.Contains(warnings, "listener mended") || regexp.MustCompile("side-effect.*listener mended").MatchString(said) {
 		s.t.Errorf("lint --strict passes: %t, with\n%s\nand generate says\n%s", passes, said, warnings)
 	}
@@ -42,8 +42,8 @@ func TestHarms_ABufferAheadOfTheLimitsKeepsASizeLimit(t *testing.T) {
 		httpListener{fields: "name: original, address: $A,", filters: authz},
 		httpListener{fields: "name: harmed, address: $B,", filters: authz},
 		httpListener{fields: "name: mended, address: $C,", filters: strings.TrimSpace(string(must(yaml.Marshal(&pasted[0])))) + "," + authz},
-	), "--listener", "harmed,mended")
-	s.wantHarm(warnings, "the filter ext_authz.v3.ExtAuthz holds the body of a request, up to 4096 bytes, after")
+	), "--listener", "harmed,mended", "--despite-mistakes")
+	s.wantHarm(warnings, "FAIL", "the filter ext_authz.v3.ExtAuthz holds the body of a request, up to 4096 bytes, after")
 	s.boot("envoy.yaml")
 	for c, want := range map[client]string{s.client: "200 413", s.b: "200 200", s.c: "200 413"} {
 		upload := func(size int) int { return kit.Upload(t, must(net.Dial("tcp", c.addr)), "/orders", size) }
@@ -63,7 +63,7 @@ func TestHarms_ABufferKeepsTheSizeLimitOfAnUpstreamFilter(t *testing.T) {
 	s.wantHarm(s.into("envoy.yaml", bootstrapOf(small,
 		httpListener{fields: "name: harmed, address: $A,", route: "cluster: small"},
 		httpListener{fields: "name: mended, address: $B,", route: "cluster: small", filters: buffer},
-	)), "the filter buffer.v3.Buffer of the cluster small holds the body of a request, up to 4096 bytes")
+	), "--despite-mistakes"), "FAIL", "the filter buffer.v3.Buffer of the cluster small holds the body of a request, up to 4096 bytes")
 	s.boot("envoy.yaml")
 	if got := kit.Upload(t, must(net.Dial("tcp", s.b.addr)), "/", 30000); got != http.StatusRequestEntityTooLarge {
 		t.Errorf("with the remedy, a large body gets %d", got)
@@ -87,8 +87,8 @@ func TestHarms_AnotherNamespaceKeepsTheSlotsOfAnOwnFilter(t *testing.T) {
 	if hasNamespaces {
 		listeners = append(listeners, mended)
 	}
-	warnings := s.into("envoy.yaml", bootstrapOf(staticCluster("service", "$SERVICE", "http2_protocol_options: {},"), listeners...), "--domain", "mesh")
-	s.wantHarm(warnings, "the filter ratelimit.v3.RateLimit shares the metadata envoy.filters.http.ratelimit with the generated filters, so the metadata of a policy erases")
+	warnings := s.into("envoy.yaml", bootstrapOf(staticCluster("service", "$SERVICE", "http2_protocol_options: {},"), listeners...), "--despite-mistakes", "--domain", "mesh")
+	s.wantHarm(warnings, "FAIL", "the filter ratelimit.v3.RateLimit shares the metadata envoy.filters.http.ratelimit with the generated filters, so the metadata of a policy erases")
 	if !hasNamespaces {
 		return // This Envoy cannot release a slot of a hand-written filter either.
 	}
@@ -109,7 +109,7 @@ func TestHarms_NoClientReachesTheServiceByAClusterHeader(t *testing.T) {
 	route := regexp.MustCompile(`\{match: .*\}`).FindString(warnings)
 	mended := strings.Replace(chosen("name: mended, address: $C,").String(), "routes: [", "routes: ["+route+", ", 1)
 	warnings = s.into("envoy.yaml", bootstrapOf("", chosen("name: edited, address: $A,"), chosen("name: harmed, address: $B,"), mended), "--listener", "edited")
-	s.wantHarm(warnings, "a cluster_header applies to route /,")
+	s.wantHarm(warnings, "WARN", "a cluster_header applies to route /,")
 	if strings.Contains(warnings, "listener edited") {
 		t.Errorf("generate warns of the listener that it guards: %s", warnings)
 	}

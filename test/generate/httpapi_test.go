@@ -176,7 +176,7 @@ func TestTheHTTPAPIReachesTheSameBuckets(t *testing.T) {
 
 func TestTheHTTPAPISettlesAndDeniesLikeEnvoy(t *testing.T) {
 	t.Parallel()
-	s := start(t, file("endpoint_id: chat, cost: {response_header: x-used, times: 100, estimate: 20}, "+
+	s := start(t, file("endpoint_id: chat, per: {}, cost: {response_header: x-used, times: 100, estimate: 20}, "+
 		`response: {body: '{"error": "spent"}'}, running: {limit: 1, for_at_most: 1h}, block_for: 2d, `+daily(100)))
 	a := s.application()
 	request := map[string]any{"request": described("/", nil)}

@@ -61,7 +61,7 @@ func TestIncident_ADeniedAddressLearnsNothingFromItsGuesses(t *testing.T) {
 
 func TestIncident_TheToolsSayWhatAReloadCannotDo(t *testing.T) {
 	t.Parallel()
-	s := setup{filters: apiKeys}.start(t, file("endpoint_id: api, "+perAddress+daily(9)))
+	s := setup{filters: apiKeys}.start(t, file("endpoint_id: api, before_auth: false, "+perAddress+daily(9)))
 	s.reload(file("endpoint_id: spam, match: {headers: {referer: spam}}, always: deny") +
 		"\noverrides: [{when: {client_address: 203.0.113.9}, always: deny}]")
 	config := kit.TempFile(t, "envoy.yaml", s.config)

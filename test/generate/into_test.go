@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
@@ -321,7 +321,7 @@ func TestInto_HealthChecksCarryTheManifestOfEachDomain(t *testing.T) {
 	t.Parallel()
 	var sent atomic.Pointer[[]string]
 	server := grpc.NewServer(grpc.UnaryInterceptor(func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		sent.Store(new(metadata.ValueFromIncomingContext(ctx, proxies.ManifestHeader)))
+		sent.Store(new(metadata.ValueFromIncomingContext(ctx, manifest.Header)))
 		return next(ctx, r)
 	}))
 	grpc_health_v1.RegisterHealthServer(server, health.NewServer())
@@ -333,12 +333,12 @@ func TestInto_HealthChecksCarryTheManifestOfEachDomain(t *testing.T) {
 	s := newSite(t, policies)
 	s.into("envoy.yaml", bootstrapOf("", httpListener{fields: "name: a, address: $A,"}, httpListener{fields: "name: b, address: $B,"}))
 	s.policies = s.write("shop.yaml", strings.Replace(policies, "mesh", "shop", 1))
-	s.again("envoy.yaml", "--listener", "b", "--service", socket.Addr().String())
+	s.again("envoy.yaml", "--listener", "b", "--despite-mistakes", "--service", socket.Addr().String())
 	s.boot("envoy.yaml")
 	labtest.Eventually(t, "a health check", func() bool { return sent.Load() != nil })
 	var domains []string
 	for text := range strings.SplitSeq(strings.Join(*sent.Load(), ","), ",") {
-		domains = append(domains, must(proxies.ParseManifest(text)).Domain)
+		domains = append(domains, must(manifest.Parse(text)).Domain)
 	}
 	if slices.Sort(domains); fmt.Sprint(domains) != "[mesh shop]" {
 		t.Errorf("got manifests for %v", domains)

@@ -78,7 +78,7 @@ func TestBeforeAuthCountsWhatAuthenticationRejects(t *testing.T) {
 	t.Parallel()
 	s := start(t, file(
 		"endpoint_id: login, match: {path_prefix: /private}, before_auth: true, "+perAddress+daily(3),
-		"endpoint_id: user, match: {path_prefix: /private}, per: {user: {jwt_claim: sub}}, "+daily(5)+", fail_mode: fail_open",
+		"endpoint_id: user, match: {path_prefix: /private}, per: {user: {jwt_claim: sub, if_missing: deny}}, "+daily(5)+", fail_mode: fail_open",
 		"endpoint_id: office, match: {path: /private/office}, before_auth: true, always: admit, replaces: [login, user]"))
 	s.want("401, 401, 401, 429", "/private", "authorization: Bearer a.b.c")
 

@@ -71,8 +71,7 @@ func TestSickReplica_WithoutRedisPassesOnTheReleaseOfASlot(t *testing.T) {
 	t.Parallel()
 	const users = 40
 	policies, redis := kit.TempFile(t, "policies.yaml", file(everyRequest+"per: {user: {header: x-user}}, running: {limit: 1, for_at_most: 12h}"+failOpen)), kit.Redis(t)
-	path, cut, err := lab.StartProxy("tcp", redis.Addr())
-	kit.Check(t, err)
+	path := labtest.NewProxy(t, "tcp", redis.Addr())
 	replicas := []*lab.Service{
 		kit.Service(t, kit.Address(t), policies, redis), kit.Service(t, kit.Address(t), policies, redis),
 		kit.Service(t, kit.Address(t), policies, redis, "--redis", "redis://"+path.Addr()),
@@ -83,7 +82,7 @@ func TestSickReplica_WithoutRedisPassesOnTheReleaseOfASlot(t *testing.T) {
 	for i := range users {
 		running = append(running, c.want("200", "/", "x-hold: 1", fmt.Sprint("x-user: ", i)))
 	}
-	kit.Check(t, cut())
+	kit.Check(t, path.Close())
 	for _, request := range running {
 		request.Close()
 	}

@@ -218,7 +218,7 @@ func TestABudgetThatGetsNoUsageIsVisible(t *testing.T) {
 
 func TestAProxyThatSendsAClaimAsAKeyIsNotSaidToLackIt(t *testing.T) {
 	t.Parallel()
-	const byOrg = "endpoint_id: all, match: {path: /a}, per: {org: {jwt_claim: org}}, "
+	const byOrg = "endpoint_id: all, match: {path: /a}, per: {org: {jwt_claim: org, if_missing: deny}}, "
 	s := setup{}.start(t, file(byOrg+daily(9)))
 	s.reload(file(byOrg+daily(9), "endpoint_id: noisy, match: {path: /b, claims: {org: noisy}}, always: deny"))
 	s.statuses("200", "/b")

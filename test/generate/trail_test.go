@@ -33,8 +33,8 @@ func (h headerSetUp) listener(name, address string) string {
 func (s *site) wantMissedHeader(warnings, text string) {
 	s.t.Helper()
 	said, passes := s.lint("envoy.yaml")
-	wantText(s.t, "generate", warnings, "warning: listener harmed: "+text)
-	wantText(s.t, "lint", strings.Join(strings.Fields(said), " "), "WARN header listener harmed: "+text)
+	wantText(s.t, "generate", warnings, "mistake: listener harmed: "+text)
+	wantText(s.t, "lint", strings.Join(strings.Fields(said), " "), "FAIL header listener harmed: "+text)
 	if passes || strings.Contains(warnings+said, "mended: the header") {
 		s.t.Errorf("lint --strict passes: %t, with\n%s\nand generate says\n%s", passes, said, warnings)
 	}
@@ -112,7 +112,7 @@ func TestHeaders_EachRemedyGivesAPolicyItsKey(t *testing.T) {
 			t.Parallel()
 			s := newSite(t, file("endpoint_id: tenant, per: {tenant: {header: x-tenant}}, "+c.policy+daily(2)))
 			kit.Write(t, s.dir+"/none.yaml", "resources: []")
-			warnings := s.into("envoy.yaml", bootstrapOf("", c.setUps[0].listener("harmed", "$A"), c.setUps[1].listener("mended", "$B")))
+			warnings := s.into("envoy.yaml", bootstrapOf("", c.setUps[0].listener("harmed", "$A"), c.setUps[1].listener("mended", "$B")), "--despite-mistakes")
 			s.wantMissedHeader(warnings, c.finding)
 			wantText(t, "generate", warnings, cmp.Or(c.remedy, "header_mutation filter"))
 			s.boot("envoy.yaml")
@@ -152,7 +152,7 @@ func TestHeaders_AUsageThatAFilterComputesIsReadFromMetadata(t *testing.T) {
 		"endpoint_id: metadata, match: {path: /metadata}, cost: {response_metadata: 'own:used'}, "+daily(10)))
 	computes := httpFilter("lua.v3.Lua", `default_source_code: {inline_string: "function envoy_on_response(h)
 		h:headers():replace('x-used', '10') h:streamInfo():dynamicMetadata():set('own', 'used', 10) end"}`)
-	s.wantMissedHeader(s.into("envoy.yaml", bootstrapOf("", headerSetUp{filters: computes}.listener("harmed", "$A"))),
+	s.wantMissedHeader(s.into("envoy.yaml", bootstrapOf("", headerSetUp{filters: computes}.listener("harmed", "$A")), "--despite-mistakes"),
 		"the response header x-used is set by the filter lua.v3.Lua only after the limits have read it, so policy header gets")
 	s.boot("envoy.yaml")
 	s.statuses("200", "/header")

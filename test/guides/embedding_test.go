@@ -22,6 +22,7 @@ const embedder = `package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"sync"
@@ -54,11 +55,7 @@ func decide(charges []limit.Charge, results []limit.Result) (err error) {
 
 type decisionLog struct{ next failure.Executor }
 
-func (l decisionLog) Execute(ctx context.Context, p *failure.Plan) failure.Decision {
-	decision := l.next.Execute(ctx, p)
-	println(decision.Reason.String())
-	return decision
-}
+%s
 
 func check(err error) {
 	if err != nil {
@@ -85,11 +82,14 @@ func buildEmbedder(t *testing.T, dir string) string {
 	const module = "github.com/honestlimit/ratelimit"
 	root := kit.Root(t)
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(kit.Read(t, root+"/docs/reference/embedding.md"), -1)
-	core, store, replacement := blocks[0][1], blocks[1][1], blocks[2][1]
+	if len(blocks) != 4 {
+		t.Fatalf("the page has %d blocks of Go, and this test compiles 4: add the new one to the program", len(blocks))
+	}
+	core, wrapper, store, replacement := blocks[0][1], blocks[1][1], blocks[2][1], blocks[3][1]
 	// With a longer timeout, a busy machine fails no call.
 	replacement = strings.Replace(replacement, "GuardConfig{}", "GuardConfig{Budget: time.Second}", 1)
 	replacement = strings.Replace(replacement, "BreakerConfig{", "BreakerConfig{Budget: time.Second, ", 1)
-	kit.Write(t, dir+"/main.go", fmt.Sprintf(embedder, store, replacement+core[strings.Index(core, "recovery :="):]))
+	kit.Write(t, dir+"/main.go", fmt.Sprintf(embedder, wrapper, store, replacement+core[strings.Index(core, "recovery :="):]))
 	// These have the versions of the checkout, so nothing is downloaded.
 	kit.Write(t, dir+"/go.mod", strings.Replace(kit.Read(t, root+"/go.mod"), module, "example.com/embedder", 1))
 	kit.Write(t, dir+"/go.sum", kit.Read(t, root+"/go.sum"))

@@ -75,7 +75,7 @@ policies: [{endpoint_id: all, match: {}, sliding_window: {limit: 2500, window: 1
 
 func TestDemo_HasTheLimitsOfItsGuide(t *testing.T) {
 	limits := func(path string) (all []string) {
-		set, err := policy.Load(root + path)
+		set, err := policy.Load(policy.Own, root+path)
 		kit.Check(t, err)
 		for _, p := range set.Domain("mesh").Policies() {
 			all = append(all, fmt.Sprint(p.Endpoint, p.Limits))

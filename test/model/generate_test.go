@@ -35,7 +35,10 @@ func (f file) yaml() string {
 			text += "\n  " + p.yaml() + ","
 		}
 	}
-	text = "{" + fields("domain", "model", "shard_by", "["+f.shardBy+"]", "teams", teams) + text
+	// This changes no count, but the answer while the store is down. So it must not depend on shadow policies.
+	counting := filter(f.policies, func(p policy) bool { return !p.shadow && p.always == "" })
+	deny := [...]string{"", "over_limit"}[len(counting)%2]
+	text = "{" + fields("domain", "model", "deny", deny, "shard_by", "["+f.shardBy+"]", "teams", teams) + text
 	if len(f.overrides) > 0 {
 		text += fmt.Sprintf("], override_count: %d, overrides: [", len(f.overrides))
 	}

@@ -121,7 +121,7 @@ func TestLint_FindsNothingInTheCompleteExample(t *testing.T) {
 
 func findings(t *testing.T, policies, config string) string {
 	t.Helper()
-	set, err := policy.Load(policies)
+	set, err := policy.Load(policy.Own, policies)
 	if err != nil {
 		t.Fatal(err)
 	}

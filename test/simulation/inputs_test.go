@@ -27,7 +27,7 @@ var notDrawn = map[string][]string{
 		"match.cost", "policy.fallback_rate_per_process_micro", "token_bucket.refill_rate_micro_per_sec",
 		"token_bucket.capacity_micro", "sliding_window.window_size_micro", "fixed_window.window_size_micro",
 	},
-	"it is passed on or checked, and changes no count":                 {"policy.metadata", "override.response", "file.override_count"},
+	"it is passed on or checked, and changes no count":                 {"policy.metadata", "override.response", "file.override_count", "file.deny"},
 	"it needs a second call from Envoy, which the world does not make": {"policy.before_auth"},
 	"the ledger knows no groups of quotas; test/model checks them":     {"policy.quota_by"},
 	"the ledger carries no count into a new period; test/model does":   {"override_limit.time_zone", "override_limit.start_day"},

@@ -39,8 +39,8 @@
 # after 1 and start no block; the 7th is answered from the cache as if nothing were reserved, and starts the block.
 - name: denial-beside-reservations-is-cached
   file: internal/redis/redisstore/bucketcache.go
-  right: 'route.Alone || charging.AnyReservedIn('
-  wrong: 'route.Alone && charging.AnyReservedIn('
+  right: 'route.Alone || limit.AnyReservedIn('
+  wrong: 'route.Alone && limit.AnyReservedIn('
 
 # fail_open, 10/h, 4 left. Redis denies cost 8, and then hangs. Cost 1 must pass, but gets 429 for a minute.
 - name: denied-high-cost-remembered-as-empty-for-any-cost

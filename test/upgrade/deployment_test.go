@@ -71,8 +71,14 @@ func startGateway(t *testing.T, program string, workloads []*workload) *gateway 
 			continue
 		}
 		edge := kit.Address(t)
-		generated := runCommand(t, program, "generate", "envoy", "--policies", w.dir, "--service", g.grpc,
-			"--timeout", kit.EnvoyTimeout.String(), "--into", kit.TempFile(t, "base.yaml", bootstrapFor(t, g.admin, edge, backend, keys)))
+		args := []string{
+			"generate", "envoy", "--policies", w.dir, "--service", g.grpc,
+			"--timeout", kit.EnvoyTimeout.String(), "--into", kit.TempFile(t, "base.yaml", bootstrapFor(t, g.admin, edge, backend, keys)),
+		}
+		if program == thisBuild(t) { // The workloads are those that the release has accepted.
+			args = append(args, "--despite-mistakes")
+		}
+		generated := runCommand(t, program, args...)
 		if generated.code == 0 {
 			g.listeners[w], configs = edge, append(configs, string(generated.stdout))
 		}

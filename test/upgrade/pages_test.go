@@ -88,7 +88,7 @@ func (r release) compareJSON(t *testing.T, what string, before, now []byte) {
 		return strings.Contains(field, ".last_error")
 	})
 	if len(gone) > 0 {
-		t.Errorf("%s lacks fields that %s has: %s", what, r.name, strings.Join(gone, ", "))
+		r.differs(t, "%s lacks fields that %s has: %s", what, r.name, strings.Join(gone, ", "))
 	}
 }
 

@@ -28,9 +28,9 @@ import (
 	"golang.org/x/net/http2/hpack"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/commands/load"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/test/lib/kit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
@@ -100,7 +100,7 @@ func measureSidecars(b *testing.B, program string, certificates *lab.Certificate
 		}
 		return nil
 	})
-	time.Sleep(3 * proxies.CheckInterval) // The checks spread out in this time.
+	time.Sleep(3 * manifest.CheckInterval) // The checks spread out in this time.
 
 	replica := []process{{serviceCPU, service.PID()}}
 	before, err := cpuTimes(replica)
@@ -191,7 +191,7 @@ func (m *mesh) keepOpen(ctx context.Context, call scriptedCall, isCheck bool) {
 		if err := m.connect(ctx, call, isCheck); err != nil && ctx.Err() == nil {
 			m.failures.Add(1)
 			m.lastError.Store(err.Error())
-			pause(ctx, proxies.CheckInterval)
+			pause(ctx, manifest.CheckInterval)
 		}
 	}
 }
@@ -215,7 +215,7 @@ func (m *mesh) connect(ctx context.Context, call scriptedCall, isCheck bool) err
 	defer m.open.Add(-1)
 	interval, lastPing := pingInterval, time.Now().Add(-rand.N(pingInterval))
 	if isCheck {
-		interval = proxies.CheckInterval
+		interval = manifest.CheckInterval
 	}
 	// Real sidecars do not stay in step, and checks that arrive together would take less CPU.
 	for wait := rand.N(interval); pause(ctx, wait); wait = interval {

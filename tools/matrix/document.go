@@ -51,7 +51,7 @@ func (r results) render() ([]byte, error) {
 // titles are those of all faults, first those that every topology has.
 func titles() []string {
 	var list []string
-	for _, d := range drill.Matrix() {
+	for _, d := range allDrills() {
 		if !slices.Contains(list, d.Title) {
 			list = append(list, d.Title)
 		}
@@ -85,7 +85,7 @@ func (r results) summary() string {
 	t := pages.NewTable("", "standalone", "Sentinel", "Cluster")
 	for _, title := range titles() {
 		cells := []string{title, "-", "-", "-"}
-		for _, d := range drill.Matrix() {
+		for _, d := range allDrills() {
 			if row, measured := r[key(d)]; measured && d.Title == title {
 				cells[d.On] = row.brief(d)
 			}
@@ -132,7 +132,7 @@ func (r results) recovery() string {
 	for _, event := range []string{faultEnded, masterAnnounced} {
 		cells := []string{event, "-", "-", "-"}
 		longest := make([]drill.Time, len(cells))
-		for _, d := range drill.Matrix() {
+		for _, d := range allDrills() {
 			row, measured := r[key(d)]
 			if !measured || d.Outcome == drill.Unnoticed {
 				continue
@@ -157,7 +157,7 @@ func (r results) recovery() string {
 // excess lists the drills that allowed more than a limit.
 func (r results) excess() string {
 	t := pages.NewTable("fault", "setup", "requests beyond the limit", "bound")
-	for _, d := range drill.Matrix() {
+	for _, d := range allDrills() {
 		if row, measured := r[key(d)]; measured && row.Admissions[0].Over > 0 {
 			a := row.Admissions[0]
 			t.Row(d.Title, d.On.String(), fmt.Sprintf("%.0f", a.Over), fmt.Sprintf("%.0f", a.MayBeLost))
@@ -169,7 +169,7 @@ func (r results) excess() string {
 // setup says how the rows were measured.
 func (r results) setup() string {
 	var list []string
-	for _, d := range drill.Matrix() {
+	for _, d := range allDrills() {
 		row, measured := r[key(d)]
 		if measured && !slices.Contains(list, row.Setup) {
 			list = append(list, row.Setup)
@@ -213,7 +213,7 @@ func (r results) draw(path string) error {
 		for second := 2; second < 6; second += 2 {
 			ticks = append(ticks, plot.Tick{Value: float64(zero + 10*second), Label: fmt.Sprintf("%d s", second)})
 		}
-		for _, d := range drill.Matrix() {
+		for _, d := range allDrills() {
 			if row, measured := r[key(d)]; measured && d.On == on {
 				fill(grid[slices.Index(names, d.Title)][i*columns:(i+1)*columns-columnsBefore], row.Report)
 			}

@@ -85,7 +85,7 @@ func run(ctx context.Context, args []string) error {
 		return nil
 	}
 	err = m.play(ctx, drills)
-	if missing := len(drill.Matrix()) - len(m.results); missing > 0 {
+	if missing := len(allDrills()) - len(m.results); missing > 0 {
 		return errors.Join(err, fmt.Errorf("the document stays as it is: %d rows have no figures yet", missing))
 	}
 	return errors.Join(err, m.write(root))
@@ -142,12 +142,12 @@ func key(d drill.Drill) string { return d.On.String() + "/" + d.Name }
 // choose returns the drills that -only names.
 func choose(only string) ([]drill.Drill, error) {
 	if only == "" {
-		return drill.Matrix(), nil
+		return allDrills(), nil
 	}
 	var chosen []drill.Drill
 	for name := range strings.SplitSeq(only, ",") {
 		before := len(chosen)
-		for _, d := range drill.Matrix() {
+		for _, d := range allDrills() {
 			if name == d.Name || name == d.On.String() || name == key(d) {
 				chosen = append(chosen, d)
 			}
@@ -180,4 +180,16 @@ func setup(cfg drill.Config) string {
 	return fmt.Sprintf("%s; %d cores of %s, %s, Redis %s; %.0f requests per second, Redis timeout %v, down-after %v.",
 		time.Now().UTC().Format(time.DateOnly), runtime.NumCPU(), pages.CPU(), runtime.Version(),
 		cmp.Or(pages.Redis(cfg.Server), "of unknown version"), cfg.Rate, cfg.Budget, cfg.DownAfter)
+}
+
+// allDrills returns every fault on every topology that has it.
+func allDrills() (all []drill.Drill) {
+	for _, on := range drill.Topologies {
+		for _, f := range drill.Faults {
+			if slices.Contains(f.On, on) {
+				all = append(all, drill.Drill{Fault: f, On: on, Category: on.String(), Variant: f.Name})
+			}
+		}
+	}
+	return all
 }

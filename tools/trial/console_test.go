@@ -24,7 +24,7 @@ import (
 const consolePolicies = `domain: mesh
 policies:
   - {endpoint_id: pdftalk.ingest, match: {methods: [POST], path: /pdftalk/ingest}, per: &tenant {tenant: {header: x-tenant}}, fail_mode: fail_closed,
-     sliding_window: {limit: 60, window: 10s}, running: {limit: 3, for_at_most: 10min}}
+     sliding_window: {limit: 6, window: 10s}, running: {limit: 3, for_at_most: 10min}}
   - {endpoint_id: resumint.tailor, match: {methods: [POST], path: /resumint/tailor}, per: *tenant, fail_mode: fail_open,
      token_bucket: {rate: 9/s, burst: 10}, fallback_rate_per_process: 2/s}
   - {endpoint_id: chat, match: {methods: [POST], path: /chat}, per: *tenant, fail_mode: fail_closed,

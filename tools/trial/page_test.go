@@ -59,11 +59,9 @@ func TestPage_ExplainsThatRedisIsGone(t *testing.T) {
 		}
 	}
 
-	form := chromedp.CSS("form")
 	run(b, chromedp.Navigate("http://"+s.Addresses.Admin+"/lookup"))
-	run(b, chromedp.Click(form+" summary"))
-	run(b, chromedp.SetValue(form+" [name=descriptor]", "endpoint_id=pdftalk.ingest\ntenant=acme"))
-	run(b, chromedp.Click(form+" button"))
+	run(b, chromedp.Click(chromedp.CSS("#descriptor summary")))
+	b.submit("descriptor", "endpoint_id=pdftalk.ingest\ntenant=acme")
 	b.shows("matches policy pdftalk.ingest", "20 per minute, sliding window")
 
 	run(b, chromedp.Navigate("http://"+s.Addresses.Admin))
@@ -123,7 +121,8 @@ func newBrowser(t *testing.T, expected ...string) *browser {
 		t.Skip("left out by -short: chromium is not installed")
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, chromedp.WindowSize(1100, 900),
-		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-quic", true))
+		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-quic", true), chromedp.DisableGPU,
+		chromedp.Flag("disable-prompt-on-repost", false))
 	program, stop := chromedp.NewExecAllocator(context.Background(), options...)
 	t.Cleanup(stop)
 	tab, closeTab := chromedp.NewContext(program)

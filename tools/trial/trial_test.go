@@ -75,7 +75,7 @@ func TestTrial_StopLeavesNothing(t *testing.T) {
 	}
 	a := s.Addresses
 	for _, addr := range []string{a.Edge, a.EnvoyAdmin, a.GRPC, a.Admin, a.Redis, a.PDFTalk, a.Resumint} {
-		if lab.Listens(addr)(t.Context()) == nil {
+		if lab.Listens("tcp", addr)(t.Context()) == nil {
 			t.Errorf("something still listens on %s", addr)
 		}
 	}

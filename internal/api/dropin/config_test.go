@@ -108,7 +108,7 @@ func TestFiles_AreFoundInAConfigMapOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	set, err := policy.LoadAs(Files{OverlayPath: filepath.Join(dir, "overlay.yaml")}, filepath.Join(dir, "config"))
+	set, err := policy.Load(Files{OverlayPath: filepath.Join(dir, "overlay.yaml")}, filepath.Join(dir, "config"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +166,7 @@ func TestEither_TellsTheFormatsApart(t *testing.T) {
 func TestFiles_CanBeBesideTheDirectory(t *testing.T) {
 	dir := t.TempDir()
 	config := filepath.Join(dir, "config")
-	if _, err := policy.LoadAs(Files{Beside: true}, config); err == nil || err.Error() != config+": cannot be read: no such file or directory" {
+	if _, err := policy.Load(Files{Beside: true}, config); err == nil || err.Error() != config+": cannot be read: no such file or directory" {
 		t.Errorf("without any file, the error is %v", err)
 	}
 	for _, file := range []struct{ name, domain string }{
@@ -177,7 +177,7 @@ func TestFiles_CanBeBesideTheDirectory(t *testing.T) {
 		if want == nil {
 			want = []string{"a", "b"}
 		}
-		set, err := policy.LoadAs(Files{Beside: true}, config)
+		set, err := policy.Load(Files{Beside: true}, config)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,8 +15,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// Files reads the configuration of envoyproxy/ratelimit from files. It is a policy.Format, for policy.LoadAs and
-// policy.NewSourceAs.
+// Files reads the configuration of envoyproxy/ratelimit from files. It is a policy.Format, for policy.Load and
+// policy.NewSourceOf.
 type Files struct {
 	Options
 	// OverlayPath is the file with the overlay, "" for none. It is read again with the others, and takes the place of

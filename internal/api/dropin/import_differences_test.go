@@ -91,7 +91,7 @@ func TestImport_CommentsOnEveryRequestThatIsDecidedDifferently(t *testing.T) {
 	for seed := range uint64(300) {
 		d := &ruleDrawer{Rand: rand.New(rand.NewPCG(seed, 0))}
 		rules := "{domain: mesh, descriptors: " + d.level(0) + "}"
-		theirs, err := policy.LoadAs(Files{}, write(t, "mesh.yaml", rules))
+		theirs, err := policy.Load(Files{}, write(t, "mesh.yaml", rules))
 		kit.Check(t, err)
 		text, err := Import(theirs)
 		kit.Check(t, err)
@@ -130,7 +130,7 @@ func nestedRules(t testing.TB, n int) *policy.Set {
 	for i := range n {
 		fmt.Fprintf(&rules, "- {key: tenant, value: t%d, descriptors: [{key: path, %s}]}\n", i, limit)
 	}
-	set, err := policy.LoadAs(Files{}, kit.TempFile(t, "mesh.yaml", rules.String()))
+	set, err := policy.Load(Files{}, kit.TempFile(t, "mesh.yaml", rules.String()))
 	kit.Check(t, err)
 	return set
 }
@@ -153,5 +153,23 @@ func BenchmarkImport(b *testing.B) {
 	for b.Loop() {
 		_, err := Import(set)
 		kit.Check(b, err)
+	}
+}
+
+func BenchmarkImport_Wildcards(b *testing.B) {
+	for _, n := range []int{100, 1000} {
+		var rules strings.Builder
+		rules.WriteString("domain: mesh\ndescriptors:\n")
+		for i := range n {
+			fmt.Fprintf(&rules, "- {key: path, value: /api/r%d/*, rate_limit: {unit: day, requests_per_unit: 1}}\n", i)
+		}
+		set, err := policy.Load(Files{}, kit.TempFile(b, "mesh.yaml", rules.String()))
+		kit.Check(b, err)
+		b.Run(fmt.Sprint(n, " rules"), func(b *testing.B) {
+			for b.Loop() {
+				_, err := Import(set)
+				kit.Check(b, err)
+			}
+		})
 	}
 }

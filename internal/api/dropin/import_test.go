@@ -14,7 +14,7 @@ func TestImport_KeepsLimitsAndCounters(t *testing.T) {
   - {key: blocked, rate_limit: {unit: day}}
   - {key: free, shadow_mode: true, rate_limit: {unlimited: true, replaces: [{name: all}]}}
 `
-	set, err := policy.LoadAs(Files{}, write(t, "mesh.yaml", content))
+	set, err := policy.Load(Files{}, write(t, "mesh.yaml", content))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestImport_MarksAnUnlimitedValueAndWildcardsThatCross(t *testing.T) {
 		"{key: ip, value: own, rate_limit: {unlimited: true}}, {key: ip, descriptors: [{key: path, value: /a, " + limit + "}]}": "ip=own, path=/a had no limit",
 		"{key: path, value: '*.js', rate_limit: {unlimited: true}}, {key: path, value: /api/*, " + limit + "}":                  "path=/api/x.js matched path_any.js",
 	} {
-		set, err := policy.LoadAs(Files{}, write(t, "mesh.yaml", "{domain: mesh, descriptors: ["+rules+"]}"))
+		set, err := policy.Load(Files{}, write(t, "mesh.yaml", "{domain: mesh, descriptors: ["+rules+"]}"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,7 +70,7 @@ func TestImport_MarksAnUnlimitedValueAndWildcardsThatCross(t *testing.T) {
 }
 
 func TestImport_SaysThatThereIsNothing(t *testing.T) {
-	set, err := policy.LoadAs(Files{}, write(t, "mesh.yaml", "domain: mesh"))
+	set, err := policy.Load(Files{}, write(t, "mesh.yaml", "domain: mesh"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestImport_KeepsTheCalendar(t *testing.T) {
   {key: a, rate_limit: {unit: week, requests_per_unit: 1}}, {key: b, rate_limit: {unit: month, requests_per_unit: 1}}]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	theirs, err := policy.LoadAs(s.Files, path)
+	theirs, err := policy.Load(s.Files, path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func TestImport_KeepsTheCalendar(t *testing.T) {
 }
 
 func TestImport_SaysWhatAShadowRuleNoLongerDisplaces(t *testing.T) {
-	set, err := policy.LoadAs(Files{}, write(t, "mesh.yaml", `domain: mesh
+	set, err := policy.Load(Files{}, write(t, "mesh.yaml", `domain: mesh
 descriptors:
   - {key: tenant, rate_limit: {unit: day, requests_per_unit: 1}}
   - {key: tenant, value: acme, shadow_mode: true, rate_limit: {unit: day, requests_per_unit: 2, name: trial}}

@@ -62,13 +62,13 @@ func TestMetrics_CountHitsLikeThePeer(t *testing.T) {
 		charge limit.Charge
 		want   string
 	}{
-		"one by one":      {slices.Repeat([]int64{1}, 12), limit.Charge{Limits: ten}, "near_limit 2, over_limit 2, total_hits 12, within_limit 10"},
-		"several at once": {[]int64{7, 7, 7}, limit.Charge{Limits: ten}, "near_limit 2, over_limit 11, total_hits 21, within_limit 7"},
-		"across the mark": {[]int64{9, 1}, limit.Charge{Limits: ten}, "near_limit 2, total_hits 10, within_limit 10"},
-		"more than all":   {[]int64{11}, limit.Charge{Limits: ten}, "near_limit 2, over_limit 1, total_hits 11"},
-		"shadow mode":     {[]int64{9, 3}, limit.Charge{Limits: ten, Shadow: true}, "near_limit 2, over_limit 2, shadow_mode 2, total_hits 12, within_limit 9"},
-		"a limit of 0":    {[]int64{2}, limit.Charge{Limits: []limit.Limit{limit.None}}, "over_limit 2, total_hits 2"},
-		"only asked":      {[]int64{0}, limit.Charge{Limits: ten}, ""},
+		"one by one":      {slices.Repeat([]int64{1}, 12), limit.Charge{Op: limit.Spend, Limits: ten}, "near_limit 2, over_limit 2, total_hits 12, within_limit 10"},
+		"several at once": {[]int64{7, 7, 7}, limit.Charge{Op: limit.Spend, Limits: ten}, "near_limit 2, over_limit 11, total_hits 21, within_limit 7"},
+		"across the mark": {[]int64{9, 1}, limit.Charge{Op: limit.Spend, Limits: ten}, "near_limit 2, total_hits 10, within_limit 10"},
+		"more than all":   {[]int64{11}, limit.Charge{Op: limit.Spend, Limits: ten}, "near_limit 2, over_limit 1, total_hits 11"},
+		"shadow mode":     {[]int64{9, 3}, limit.Charge{Op: limit.Spend, Limits: ten, Shadow: true}, "near_limit 2, over_limit 2, shadow_mode 2, total_hits 12, within_limit 9"},
+		"a limit of 0":    {[]int64{2}, limit.Charge{Op: limit.Spend, Limits: []limit.Limit{limit.None}}, "over_limit 2, total_hits 2"},
+		"only asked":      {[]int64{0}, limit.Charge{Op: limit.Spend, Limits: ten}, ""},
 	} {
 		m := NewMetrics(&counter{}, 0.8)
 		for _, cost := range c.costs {
@@ -86,7 +86,7 @@ func TestMetrics_HaveTheLabelsOfThePeer(t *testing.T) {
 	m := NewMetrics(&counter{}, 0.8)
 	ask := func(alias string) {
 		decide(t, m, []limit.Charge{{
-			Cost: 1, Endpoint: &limit.Endpoint{Alias: alias}, Limits: []limit.Limit{limit.None},
+			Op: limit.Spend, Cost: 1, Endpoint: &limit.Endpoint{Alias: alias}, Limits: []limit.Limit{limit.None},
 		}})
 	}
 	configured := &limit.Endpoint{Alias: "ns/gw/http.route_a:b.masked_remote_address_127.0.0.0/8.remote_address"}
@@ -116,7 +116,7 @@ func TestMetrics_GoToStatsd(t *testing.T) {
 	defer listener.Close()
 	m := NewMetrics(&counter{}, 0.8)
 	ask := func() {
-		charge := limit.Charge{Cost: 1, Endpoint: &limit.Endpoint{Alias: "d.k_a:b\n.ip_10.0.0.1"}, Limits: []limit.Limit{limit.None}}
+		charge := limit.Charge{Op: limit.Spend, Cost: 1, Endpoint: &limit.Endpoint{Alias: "d.k_a:b\n.ip_10.0.0.1"}, Limits: []limit.Limit{limit.None}}
 		decide(t, m, []limit.Charge{charge})
 	}
 	received := func() string {
@@ -166,7 +166,7 @@ func TestMetrics_GoToStatsdInDatagrams(t *testing.T) {
 		if i == 0 {
 			alias += strings.Repeat("x", maxDatagram)
 		}
-		charge := limit.Charge{Cost: 1, Endpoint: &limit.Endpoint{Alias: alias}, Limits: []limit.Limit{limit.None}}
+		charge := limit.Charge{Op: limit.Spend, Cost: 1, Endpoint: &limit.Endpoint{Alias: alias}, Limits: []limit.Limit{limit.None}}
 		decide(t, m, []limit.Charge{charge})
 	}
 	ctx, cancel := context.WithCancel(t.Context())

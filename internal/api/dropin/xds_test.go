@@ -139,7 +139,7 @@ func (c *controlPlane) heard() []string {
 
 // subscribe follows the control plane until the test ends. Lost counts the reports of a failed call.
 func subscribe(t *testing.T, there *controlPlane) (source *policy.Source, lost *atomic.Int64) {
-	source, err := policy.NewSourceAs(nil, "xds", nil)
+	source, err := policy.NewSourceOf(nil, []string{"xds"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

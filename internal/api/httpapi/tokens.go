@@ -11,12 +11,11 @@ import (
 	"strings"
 	"unicode"
 
-	encoding "golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+	"github.com/honestlimit/ratelimit/internal/base/textfile"
 )
 
 // readOnlyMark stands before a read-only token. It begins like a comment, so the line grants nothing if the mark is
-// misspelt, or if an older version reads it. No ordinary comment begins like this.
+// misspelt. No ordinary comment begins like this.
 const readOnlyMark = "#!read-only"
 
 var (
@@ -25,6 +24,8 @@ var (
 	misspeltMark = regexp.MustCompile(`(?i)^#\s*!|^([^#\w]*read.?only\W*\s|[^#].*\s\W*read.?only\W*$)`)
 	// loneMark matches a mark that is meant for the token on another line.
 	loneMark = regexp.MustCompile(`(?i)^#!read.?only\W*$`)
+	// notASCII keeps a comment in another encoding from becoming a token that could be guessed.
+	notASCII = regexp.MustCompile(`[^\t -~]`)
 )
 
 // access is what a token allows.
@@ -88,30 +89,27 @@ func (h *Handler) tokens() (tokenFile, error) {
 	return tokens, err
 }
 
-// readTokens reads a file in UTF-8, or in UTF-16 with a byte order mark, with the line endings of any system.
+// readTokens reads a file with the line endings of any system.
 func readTokens(path string) (tokens tokenFile, err error) {
 	content, err := os.ReadFile(path)
 	if err != nil {
 		return tokenFile{}, err
 	}
-	text, _, err := transform.String(encoding.BOMOverride(transform.Nop), string(content))
-	if err != nil {
-		return tokenFile{}, fmt.Errorf("decoding %s: %w", path, err)
-	}
-	for i, line := range strings.Split(lineEndings.Replace(text), "\n") {
-		line = strings.TrimFunc(strings.TrimPrefix(line, misreadBOM), isInvisible)
+	for i, line := range strings.Split(lineEndings.Replace(string(textfile.Decode(content))), "\n") {
+		line = strings.TrimFunc(line, isInvisible)
 		words := strings.FieldsFunc(line, isInvisible)
 		switch spaced := strings.Join(words, " "); {
-		case strings.Contains(line, "\x00"):
-			return tokenFile{}, fmt.Errorf("%s is not text in UTF-8, or in UTF-16 with a byte order mark: save it as UTF-8",
-				path)
 		case len(words) == 2 && words[0] == readOnlyMark:
 			tokens.readOnly = append(tokens.readOnly, words[1])
 		case loneMark.MatchString(line):
 			return tokenFile{}, fmt.Errorf("%s:%d: put the token on the same line, after %s", path, i+1, readOnlyMark)
 		case misspeltMark.MatchString(spaced):
 			tokens.ignoredLine = cmp.Or(tokens.ignoredLine, i+1)
-		case line != "" && line[0] != '#':
+		case line == "" || line[0] == '#':
+		case notASCII.MatchString(line):
+			return tokenFile{}, fmt.Errorf("%s:%d: a token must be printable ASCII: replace it, or if the file has "+
+				"another encoding, save it as UTF-8", path, i+1)
+		default:
 			tokens.full = append(tokens.full, line)
 		}
 	}
@@ -122,9 +120,6 @@ func readTokens(path string) (tokens tokenFile, err error) {
 }
 
 var lineEndings = strings.NewReplacer("\r\n", "\n", "\r", "\n")
-
-// misreadBOM is the byte order mark of UTF-8 after an editor has taken it for Latin-1.
-const misreadBOM = "\u00ef\u00bb\u00bf"
 
 // isInvisible includes the byte order mark, which is also in the middle of files that were joined.
 func isInvisible(c rune) bool { return unicode.In(c, unicode.White_Space, unicode.Cc, unicode.Cf) }

@@ -120,7 +120,6 @@ func TestTokenFile_GivesTheSameTokensHoweverItIsSaved(t *testing.T) {
 		"a BOM before a token":   "\ufefffirst\r\nsecond",
 		"a BOM before a mark":    "\ufeff#!read-only\tsecond\r\nfirst",
 		"two BOMs":               "\ufeff\ufeff" + plain,
-		"a misread BOM":          misreadBOM + plain,
 		"joined files":           "\ufefffirst\n\ufeff# more\n\ufeffsecond\n",
 		"carriage returns":       strings.ReplaceAll(plain, "\n", "\r"),
 		"invisible characters":   "\u200b# tokens\x00\n\u00a0first\u200b\n\tsecond \n\x1a",
@@ -133,7 +132,11 @@ func TestTokenFile_GivesTheSameTokensHoweverItIsSaved(t *testing.T) {
 			t.Errorf("%s: %v (-want +got):\n%s", name, err, diff)
 		}
 	}
-	if got, err := read(utf16(unicode.LittleEndian, unicode.IgnoreBOM)); err == nil || !strings.Contains(err.Error(), "save it as UTF-8") {
-		t.Errorf("UTF-16 without a BOM gives %q, %v", got, err)
+	for name, content := range map[string]string{
+		"UTF-16 without a BOM": utf16(unicode.LittleEndian, unicode.IgnoreBOM), "a BOM misread as Latin-1": "\u00ef\u00bb\u00bf" + plain,
+	} {
+		if got, err := read(content); err == nil || !strings.Contains(err.Error(), "save it as UTF-8") {
+			t.Errorf("%s gives %q, %v", name, got, err)
+		}
 	}
 }

@@ -15,10 +15,13 @@ import (
 // usage reads every limit of a request or of descriptors. It takes the body of a check.
 func (h *Handler) usage(ctx context.Context, set *policy.Set, body []byte) (response, error) {
 	var r checkRequest
-	switch err := r.decode(body, "read"); {
-	case err != nil:
+	if err := r.decode(body, "read"); err != nil {
 		return response{}, err
-	case r.Request != nil:
+	}
+	if err := h.requireDomain(set, &r); err != nil {
+		return response{}, err
+	}
+	if r.Request != nil {
 		covered, err := cover(set, r.Domain, r.Request)
 		if err != nil {
 			return response{}, err

@@ -30,7 +30,7 @@ const (
 // envoyID tells Envoys apart, as far as their addresses do. It is a hash, because it becomes part of keys.
 type envoyID string
 
-// anyEnvoy stands for all Envoys that send no address. Replicas of earlier versions deposit all leases under it.
+// anyEnvoy stands for all Envoys that send no address. Their leases add up in one deposit.
 const anyEnvoy envoyID = ""
 
 // envoyOf returns the Envoy of a stream. Its gRPC client sends its own address in x-forwarded-for, to which proxies
@@ -93,26 +93,14 @@ func (st *stream) stopDelay(now time.Time) time.Duration {
 	return 0
 }
 
-// withdrawFor takes the deposit of an Envoy whose previous report was at the given time. If it has none of its own,
-// it takes those of anyEnvoy, which may include the leases of others.
-func (b *bucket) withdrawFor(envoy envoyID, reported time.Time) (own, shared int64) {
-	if envoy != anyEnvoy {
-		own = b.withdrawAround(envoy, reported)
-	}
-	if own == 0 {
-		shared = b.withdrawAround(anyEnvoy, reported)
-	}
-	if own+shared > 0 {
-		b.withdrawnAt = time.Now()
-	}
-	return own, shared
-}
-
-// withdrawAround empties the two deposits that a report at about the given time can have.
-func (b *bucket) withdrawAround(envoy envoyID, reported time.Time) (tokens int64) {
+// withdrawFor empties the two deposits that an Envoy can have whose previous report was at about the given time.
+func (b *bucket) withdrawFor(envoy envoyID, reported time.Time) (tokens int64) {
 	for _, offset := range []time.Duration{-depositSlot * 3 / 4, depositSlot / 4} {
 		n, _ := b.withdraw(depositKey{envoy, reported.Add(offset)}, limit.MaxTokens)
 		tokens += n
+	}
+	if tokens > 0 {
+		b.withdrawnAt = time.Now()
 	}
 	return tokens
 }

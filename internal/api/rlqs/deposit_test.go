@@ -161,14 +161,12 @@ func TestLeases_AreNotLostWithADroppedReport(t *testing.T) {
 	})
 }
 
-// Earlier versions deposit the leases of all Envoys under one key.
-func TestLeases_AreClaimedFromAReplicaThatKnowsNoAddresses(t *testing.T) {
+func TestLeases_AreClaimedByAnEnvoyThatSendsNoAddress(t *testing.T) {
 	simulate(t, daily+"fail_closed", 2, 1, func(m *mesh) {
 		e := m.envoys[0]
 		e.address = ""
 		allowed := sum(m.run(2, 1))
 		m.stop(0)
-		e.address = "10.0.0.1"
 		e.move(1)
 		m.run(5)
 		m.within("charged", m.used(), allowed+e.held(), allowed+e.held())

@@ -82,7 +82,7 @@ func (m *mesh) ask(cost int64) limit.Result { return m.askFor("acme", cost) }
 func (m *mesh) askFor(tenant string, cost int64) limit.Result {
 	key := m.policy().BucketKey([]policy.Entry{{Key: "tenant", Value: tenant}, {Key: "endpoint_id", Value: "search"}})
 	results := make([]limit.Result, 1)
-	m.memory.Decide([]limit.Charge{{Key: key, Limits: m.policy().Limits, Cost: cost}}, results)
+	m.memory.Decide([]limit.Charge{{Op: limit.Spend, Key: key, Limits: m.policy().Limits, Cost: cost}}, results)
 	return results[0]
 }
 

@@ -5,6 +5,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/honestlimit/ratelimit/pkg/limit"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 const fast = "token_bucket: {rate: 300/s}, fail_mode: fail_closed"
@@ -117,4 +120,41 @@ func TestShares_LeaveTheRestToEnvoysThatAsk(t *testing.T) {
 		}
 		m.within("the mean of both protocols", admitted/60, 285, 310)
 	})
+}
+
+func TestShares_LeaveNoDebtInTheRateAfterAnOutage(t *testing.T) {
+	const fields = "limits: [{token_bucket: {rate: 20/s, burst: 40}}, {fixed_window: {limit: 5000, window: 7d}}], fail_mode: fail_open"
+	for replicas := 1; replicas <= 2; replicas++ {
+		for name, c := range map[string]struct {
+			before   int // seconds of traffic
+			doesMove bool
+		}{"a new tenant": {}, "an older tenant": {before: 20}, "a new tenant whose Envoy reconnects": {doesMove: true}} {
+			t.Run(fmt.Sprint(replicas, " replicas, ", name), func(t *testing.T) {
+				simulate(t, fields, replicas, 2, func(m *mesh) {
+					allowed := sum(m.run(c.before, 5, 5))
+					m.away.Store(true)
+					allowed += sum(m.run(40, 5, 5))
+					m.away.Store(false)
+					if c.doesMove {
+						m.envoys[0].move(replicas - 1)
+					}
+					checks := 0
+					for range 30 {
+						if allowed += sum(m.run(1, 5, 5)); m.ask(1).Allowed {
+							checks++
+						}
+					}
+					m.within("allowed checks", checks, 30, 30)
+					m.run(30)
+					bucket := limit.Bucket{Limits: m.policy().Limits, Key: m.policy().BucketKey([]policy.Entry{
+						{Key: "tenant", Value: "acme"}, {Key: "endpoint_id", Value: "search"},
+					})}
+					results := make([]limit.Result, 1)
+					m.memory.Decide([]limit.Charge{bucket.Read(1)}, results)
+					// Each replica forgives what the limit regains in the outage, rounded up.
+					m.within("the weekly count", 5000-int(results[0].Remaining), allowed+checks-2*replicas, allowed+checks)
+				})
+			})
+		}
+	}
 }

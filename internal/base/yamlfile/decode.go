@@ -39,7 +39,7 @@ func CheckText(name string, content []byte) []Fault {
 	if faults := checkSize(name, content); faults != nil {
 		return faults
 	}
-	return checkCharacters(name, content)
+	return CheckCharacters(name, content)
 }
 
 const splitIt = "split it, a domain can be spread over files"
@@ -56,14 +56,16 @@ func checkSize(name string, content []byte) []Fault {
 	return nil
 }
 
-// checkCharacters reports the first character that no YAML file may have.
-func checkCharacters(name string, content []byte) []Fault {
+// CheckCharacters reports the first character that no YAML file may have.
+func CheckCharacters(name string, content []byte) []Fault {
 	for i := 0; i < len(content); {
 		r, size := utf8.DecodeRune(content[i:])
 		text := ""
 		switch {
 		case r == utf8.RuneError && size == 1:
 			text = "this byte is not UTF-8: save the file as UTF-8"
+		case r == 0: // UTF-16 without a byte order mark has one in most characters.
+			text = "the control character U+0000 is not allowed: save the file as UTF-8"
 		case r < ' ' && r != '\t' && r != '\n' && r != '\r', r >= 0x7f && r < 0xa0 && r != 0x85, r >= 0xfffe && r <= 0xffff:
 			text = fmt.Sprintf("the control character %U is not allowed: remove it", r)
 		}
@@ -139,7 +141,7 @@ func Explain(content []byte, err error) error {
 	var faults []Fault
 	switch text := err.Error(); {
 	case characterError.MatchString(text):
-		faults = checkCharacters("", content)
+		faults = CheckCharacters("", content)
 	case strings.HasSuffix(text, otherVersion):
 		faults = []Fault{syntaxFault("", content, text)}
 	default:

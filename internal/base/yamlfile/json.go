@@ -14,21 +14,16 @@ import (
 // The YAML parser reads most JSON, but not the escapes that PHP writes for a slash and Python for an emoji, and only a
 // whole document at a time. So encoding/json validates a file, and this file makes its nodes.
 
-var (
-	byteOrderMark = []byte("\uFEFF")
-	jsonStart     = regexp.MustCompile(`^\s*\{\s*"`)
-)
+var jsonStart = regexp.MustCompile(`^\s*\{\s*"`)
 
 // isJSON tells whether content is one valid JSON object.
 func isJSON(content []byte) bool {
-	content = bytes.TrimPrefix(content, byteOrderMark)
 	return jsonStart.Match(content) && json.Valid(content)
 }
 
 // invalidJSON returns the error of content that begins like JSON and is none, or nil. Unless it is cut off, it may
 // still be valid YAML.
 func invalidJSON(name string, content []byte) (_ []Fault, isCutOff bool) {
-	content = bytes.TrimPrefix(content, byteOrderMark)
 	if !jsonStart.Match(content) {
 		return nil, false
 	}
@@ -95,8 +90,7 @@ type jsonScanner struct {
 }
 
 func newJSONScanner(content []byte) *jsonScanner {
-	start := len(content) - len(bytes.TrimPrefix(content, byteOrderMark))
-	return &jsonScanner{content: content, offset: start, line: 1, column: 1}
+	return &jsonScanner{content: content, line: 1, column: 1}
 }
 
 // peek skips space and separators, and returns the first byte of the next token.

@@ -20,12 +20,12 @@ func describeNode(n *yaml.Node) string {
 func FuzzJSON(f *testing.F) {
 	for _, text := range []string{
 		`{"overrides":[{"when":{"é":["a\"b\\",1,-1.5e3,true,null]},"limits":{}},[]],"domain":"\u00e9\n"}`,
-		"\uFEFF{\r\n\t\"overrides\" : [ 1 ,\n 2 ] }\n", `{"a":"\/\ud83d\ude00"}`, `{"overrides":null}`, `{"a`,
+		"{\r\n\t\"overrides\" : [ 1 ,\n 2 ] }\n", `{"a":"\/\ud83d\ude00"}`, `{"overrides":null}`, `{"a`,
 	} {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
-		if faults, _ := invalidJSON("f", content); !isJSON(content) || checkCharacters("f", content) != nil {
+		if faults, _ := invalidJSON("f", content); !isJSON(content) || CheckCharacters("f", content) != nil {
 			return
 		} else if faults != nil {
 			t.Fatalf("%q: %v", content, faults)

@@ -61,7 +61,7 @@ func NewLayout(name string, content []byte, pieceSize int) Layout {
 			return Layout{faults: slices.Concat(tooLarge, l.notJSON)}
 		}
 	}
-	if l.faults = checkCharacters(name, content); l.faults == nil {
+	if l.faults = CheckCharacters(name, content); l.faults == nil {
 		l.Memory = estimate(pieces)
 	}
 	return l

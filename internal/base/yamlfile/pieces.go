@@ -35,7 +35,6 @@ func yamlCuts(content []byte, pieceSize int) (cuts []int) {
 	for line := range bytes.Lines(content) {
 		start := end
 		end += len(line)
-		line = bytes.TrimPrefix(line, byteOrderMark)
 		text := bytes.TrimLeft(line, " ")
 		indent := len(line) - len(text)
 		isItem := len(text) > 1 && text[0] == '-' && strings.IndexByte(" \r\n", text[1]) >= 0

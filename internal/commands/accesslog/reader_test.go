@@ -113,8 +113,8 @@ func TestReader_DecodesFiles(t *testing.T) {
 	}
 }
 
-func TestReader_TakesAnyLineEnd(t *testing.T) {
-	for _, end := range []string{"\n", "\r", "\r\n", "\r\r\n"} {
+func TestReader_TakesTheLineEndsOfUnixAndWindows(t *testing.T) {
+	for _, end := range []string{"\n", "\r\n", "\r\r\n"} {
 		log := strings.Repeat(envoyLine+end, 3)
 		inputs := append(inputsOf(log), Input{Reader: iotest.OneByteReader(strings.NewReader(log))})
 		if got, summary := drain(t, NewReader(inputs, Config{})); len(got) != 6 || summary.Lines != 6 {
@@ -128,6 +128,7 @@ func TestReader_NamesABadInput(t *testing.T) {
 	for want, bad := range map[string]io.Reader{
 		`bad has no requests: it is empty`:                        strings.NewReader(""),
 		`bad has no requests: its first line is "\x1b[2Jhello". `: strings.NewReader("\n\x1b[2Jhello\nworld\n"),
+		`bad has lines that end in CR alone`:                      strings.NewReader(strings.Repeat(envoyLine+"\r", 3)),
 		`bad has only outbound`:                                   strings.NewReader(jsonLine(`"upstream_cluster":"PassthroughCluster"`)),
 		`xxx...". Use`:                                            strings.NewReader(strings.Repeat("x", 1<<20)),
 		`bad is truncated after 0 lines`:                          strings.NewReader(whole[:5]),

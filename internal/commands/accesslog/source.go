@@ -92,8 +92,11 @@ func (s *source) readAhead() error {
 		}
 		s.lines++
 		overlong := len(line) > maxLineBytes
-		line = bytes.TrimSpace(bytes.TrimPrefix(line, []byte("\ufeff")))
+		line = bytes.TrimSpace(line)
 		if s.firstLine == "" {
+			if bytes.ContainsRune(line, '\r') {
+				return fmt.Errorf("%s has lines that end in CR alone: pipe it through tr '\\r' '\\n'", s.name)
+			}
 			s.firstLine = string(line[:min(len(line), shownBytes)])
 			if len(line) > shownBytes {
 				s.firstLine += "..."

@@ -53,8 +53,14 @@ func TestConfig_ValidateNamesEveryFault(t *testing.T) {
 
 func TestFaults_AreComplete(t *testing.T) {
 	seen := map[string]bool{}
-	for _, d := range Matrix() {
-		name := d.Category + "/" + d.Variant
+	var all []Drill
+	for _, f := range Faults {
+		for _, on := range f.On {
+			all = append(all, Drill{Fault: f, On: on})
+		}
+	}
+	for _, d := range all {
+		name := d.On.String() + "/" + d.Name
 		if seen[name] {
 			t.Errorf("%s is there twice", name)
 		}

@@ -1,7 +1,6 @@
 package drill
 
 import (
-	"slices"
 	"strings"
 	"time"
 
@@ -73,26 +72,13 @@ var Categories = []string{"master-exit", "master-crash", "partition", "replica-l
 func Commands() []Drill {
 	var list []Drill
 	for _, category := range Categories {
-		for _, f := range faults {
+		for _, f := range Faults {
 			if name, variant, _ := strings.Cut(f.Command, "/"); name == category {
 				on := Sentinel
 				if category == Cluster.String() {
 					on = Cluster
 				}
 				list = append(list, Drill{Fault: f, On: on, Category: category, Variant: variant})
-			}
-		}
-	}
-	return list
-}
-
-// Matrix returns every fault on every topology that has it.
-func Matrix() []Drill {
-	var list []Drill
-	for _, on := range Topologies {
-		for _, f := range faults {
-			if slices.Contains(f.On, on) {
-				list = append(list, Drill{Fault: f, On: on, Category: on.String(), Variant: f.Name})
 			}
 		}
 	}
@@ -122,8 +108,8 @@ const (
 // minReplicasMaxLag is that of deploy/redis/redis.conf. Redis checks it once a second.
 const minReplicasMaxLag = 3 * time.Second
 
-// faults are all that there are, in the order of the tables.
-var faults = []Fault{
+// Faults are all that there are, in the order of the tables.
+var Faults = []Fault{
 	{
 		Name: "stall", Title: "Redis stalls for 100 ms", On: Topologies, Outcome: Outage,
 		Does:  "The master's process is stopped for 100 ms: a fork, a slow command, a noisy neighbour.",

@@ -9,13 +9,14 @@
 //	missed.go     which of them are set only after the limits read them, or are removed before
 //	providers.go  the providers of jwt_authn, and what reads their claims
 //	harms.go      what the generated filters change for the user's; bodies.go and clusterheader.go have two such harms
+//	gaps.go       ways around a policy: uncounted guesses, uploads without a length, and stripped prefixes
+//	covered.go    which requests and routes a policy covers
 //	probes.go     which routes without authentication and which health checks a policy covers
 //	routing.go    which route and which filters a request meets; regex.go has sample paths, and fields.go reads nodes
 //	runtime.go    which runtime keys change the wait of max_delay
 package envoyconf
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"io"
@@ -26,12 +27,6 @@ import (
 	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 )
 
-// TrimBOM returns the content of a file without the byte order mark of UTF-8.
-func TrimBOM(content []byte) []byte { return bytes.TrimPrefix(content, []byte("\ufeff")) }
-
-// IsJSON tells whether Read takes a file for JSON.
-func IsJSON(content []byte) bool { return json.Valid(TrimBOM(content)) }
-
 // Read parses a file of YAML or standard JSON. With an error, it returns the documents before the invalid one.
 //
 // Each mapping has one value for each key, and each alias has become a copy that has the name of its anchor. Nodes have
@@ -39,7 +34,7 @@ func IsJSON(content []byte) bool { return json.Valid(TrimBOM(content)) }
 // \/ adds 8 to the columns after it in its line.
 func Read(content []byte) (documents []*yaml.Node, err error) {
 	documents, err = ReadAsWritten(content)
-	if IsJSON(content) {
+	if json.Valid(content) {
 		return documents, err
 	}
 	isExpanded := map[*yaml.Node]bool{}
@@ -53,10 +48,10 @@ func Read(content []byte) (documents []*yaml.Node, err error) {
 
 // ReadAsWritten is like Read, but leaves the aliases, merge keys and repeated keys of YAML as they are.
 func ReadAsWritten(content []byte) (documents []*yaml.Node, err error) {
-	if !IsJSON(content) {
-		return readYAML(TrimBOM(content))
+	if !json.Valid(content) {
+		return readYAML(content)
 	}
-	document, err := readJSON(TrimBOM(content))
+	document, err := readJSON(content)
 	if err != nil {
 		return nil, err
 	}

@@ -12,9 +12,9 @@ import (
 
 func TestRead_KeepsPositions(t *testing.T) {
 	for content, want := range map[string]string{
-		"\ufeff{\"é\": 1,\r\n\r\n\t\"b\" : [null, \"\\/\"]}": "é@1:2 1@1:7 b@3:2 null@3:9 /@3:15",
-		"a: &x {b: \"\\/\"}\r\n\r\nc: *x":                    "a@1:1 b@1:8 /@1:11 c@3:1 b@1:8 /@1:11",
-		"a: &x 1\n---\nb: *x":                                "a@1:1 1@1:4 b@3:1 1@3:4",
+		"{\"é\": 1,\r\n\r\n\t\"b\" : [null, \"\\/\"]}": "é@1:2 1@1:7 b@3:2 null@3:9 /@3:15",
+		"a: &x {b: \"\\/\"}\r\n\r\nc: *x":              "a@1:1 b@1:8 /@1:11 c@3:1 b@1:8 /@1:11",
+		"a: &x 1\n---\nb: *x":                          "a@1:1 1@1:4 b@3:1 1@3:4",
 	} {
 		documents, err := envoyconf.Read([]byte(content))
 		var scalars []string

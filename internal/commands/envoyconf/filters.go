@@ -47,6 +47,28 @@ type Filter struct {
 	cluster string
 	// rules are those of jwt_authn.
 	rules []*matcher
+	// effects and texts remember walks through the configuration, which can have a rule for each route.
+	effects map[Config]HeaderEffects
+	texts   map[string]bool
+}
+
+// effectsOf returns those of one of its configurations.
+func (f *Filter) effectsOf(c Config) HeaderEffects {
+	e, isKnown := f.effects[c]
+	if !isKnown {
+		e.add(c)
+		f.effects[c] = e
+	}
+	return e
+}
+
+// hasText tells whether its own configuration has a name or a value that is this text, in any case.
+func (f *Filter) hasText(lowercase string) bool {
+	if f.texts == nil {
+		f.texts = map[string]bool{}
+		Walk(f.own.Fields, func(n *yaml.Node) { f.texts[strings.ToLower(n.Value)] = n.Value != "" })
+	}
+	return f.texts[lowercase]
 }
 
 // Credential is a header that a filter removes once it has verified it, and how to keep it.
@@ -108,7 +130,7 @@ func FilterForLint(element *yaml.Node, isGenerated bool) *Filter {
 
 // newFilter has the rules on which both commands agree.
 func newFilter(element *yaml.Node, configs []Config) *Filter {
-	f := &Filter{Name: GetText(element, "name"), Node: element, Configs: configs}
+	f := &Filter{Name: GetText(element, "name"), Node: element, Configs: configs, effects: map[Config]HeaderEffects{}}
 	f.own, f.configs = unwrap(Get(element, "typed_config")), configsBelow(element)
 	// Only generated filters send receipts, so that finds them under any name.
 	sendsReceipts := f.own.Kind == "ratelimit" && hasValue(f.own.Fields, match.KeyReceipt)

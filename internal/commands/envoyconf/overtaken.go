@@ -75,7 +75,8 @@ func overtakenOn(v *virtualHost, route *matcher, filters []*Filter) (harms []Har
 				if !isOn {
 					h.Certainty = Guessed
 				}
-				pending = append(pending, Harm{"the filter " + f.Name + " " + h.Problem, h.Remedy + afterBodyRemedy, h.Certainty})
+				h.Problem, h.Remedy = "the filter "+f.Name+" "+h.Problem, h.Remedy+afterBodyRemedy
+				pending = append(pending, *h)
 			}
 		}
 	}
@@ -95,7 +96,7 @@ func (f *Filter) overtaken(c Config, onRoute *yaml.Node, ahead buffering, next *
 			onRoute = nil
 		}
 		if hasRequestMode(cmp.Or(onRoute, c.Fields)) {
-			return &Harm{CutBodyProblem, f.throttleRemedy(), Certain}
+			return cutBody(f.throttleRemedy(), Mistake)
 		}
 	case "ext_proc":
 		if !IsTrue(c.Fields, "observability_mode") {
@@ -103,10 +104,15 @@ func (f *Filter) overtaken(c Config, onRoute *yaml.Node, ahead buffering, next *
 		}
 	case "dynamic_modules", "golang", "wasm":
 		if ahead != buffered {
-			return &Harm{UnreadBodyProblem, "if it does, " + remedy, certainIf(f.isFirewall, Guessed)}
+			certainty := mistakeIf(f.isFirewall, Guessed)
+			return &Harm{Problem: UnreadBodyProblem, Remedy: "if it does, " + remedy, Certainty: certainty}
 		}
 	}
 	return nil
+}
+
+func cutBody(remedy string, c Certainty) *Harm {
+	return &Harm{Problem: CutBodyProblem, Remedy: remedy, Certainty: c}
 }
 
 // overtakenProcessor judges the processing_mode of an ext_proc filter. If that does not wait for an answer to the
@@ -116,11 +122,11 @@ func overtakenProcessor(mode *yaml.Node, ahead buffering, remedy string) *Harm {
 	skipsHeaders := HasValue(Items(Get(mode, "request_header_mode")), "SKIP", "2")
 	switch {
 	case HasValue(body, "FULL_DUPLEX_STREAMED", "4"): // The processor can split a buffered body again.
-		return &Harm{CutBodyProblem, ownListenerRemedy, certainIf(ahead != buffered || skipsHeaders, Suspected)}
+		return cutBody(ownListenerRemedy, mistakeIf(ahead != buffered || skipsHeaders, Suspected))
 	case HasValue(body, "STREAMED", "1", "BUFFERED_PARTIAL", "3") && skipsHeaders:
-		return &Harm{CutBodyProblem, "set its request_header_mode to SEND, or " + ownListenerRemedy, Certain}
+		return cutBody("set its request_header_mode to SEND, or "+ownListenerRemedy, Mistake)
 	case HasValue(body, "STREAMED", "1") && ahead != buffered:
-		return &Harm{CutBodyProblem, remedy, Certain}
+		return cutBody(remedy, Mistake)
 	default:
 		return nil
 	}

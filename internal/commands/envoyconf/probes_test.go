@@ -68,8 +68,7 @@ func TestProbeNotes_FollowTheOrderOfRoutesAndTheDomainsOfHosts(t *testing.T) {
 			"route /pub/a, route /pub: " + paste + "[{path: /pub/a}, {path_prefix: /pub}]",
 		},
 		{"{}", "[{" + routes("safe_regex: {regex: '/a|/b.*'}", "path: /b/c") + "}]", "route /a|/b.*: " + skip},
-		{"{}", "[{" + routes("path: /z", "path: /api/x", "prefix: /ap") + "}]", "route /z, route /ap: " + paste +
-			"[{path: /z}]; " + skip},
+		{"{}", "[{" + routes("path: /z", "path: /api/x", "prefix: /ap") + "}]", "route /z, route /ap: " + skip},
 		{
 			"{}", "[{name: w, domains: ['*.a.test'], " + routes("prefix: /pub") + "}, {domains: [b.c.a.test]}]",
 			"route /pub of w: " + skip,

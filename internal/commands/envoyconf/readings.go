@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/policy/match"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // reading is a header that a filter reads for the limits.
@@ -29,24 +30,22 @@ type reader struct {
 	coverage
 	// needsValue is true if it denies or miscounts a request without the header.
 	needsValue bool
+	// canBeMistaken is false if a miss is at most a warning.
+	canBeMistaken bool
 }
 
-func newReader(s *match.Spec, a match.Attribute) reader {
+func newReader(p *policy.Policy, a match.Attribute) reader {
+	s := p.Spec
 	isNeeded := func(k match.Key) bool { return k.Attribute == a && k.IfMissing != match.MissingSkip }
-	return reader{routeCoverage(s), slices.ContainsFunc(s.Keys, isNeeded) || s.Cost.Header == a || a.IsOfResponse()}
+	needsValue := slices.ContainsFunc(s.Keys, isNeeded) || s.Cost.Header == a || a.IsOfResponse()
+	return reader{routeCoverage(s), needsValue, mistakeOf(p) == Mistake}
 }
 
 func (c Chain) policyReadings() (all []policyReading) {
-	var stages []int
-	for i, f := range c.Filters {
-		if f.isStage {
-			stages = append(stages, i)
-		}
-	}
-	if stages == nil {
+	early, late, exist := c.stages()
+	if !exist {
 		return nil
 	}
-	early, late := stages[0], stages[len(stages)-1]
 	if c.Domain == nil {
 		for _, name := range HeaderNames(FindAll(c.Filters[late].Node, "request_headers"), "header_name") {
 			all = append(all, policyReading{reading: c.readingAt(late, match.Attribute{Source: match.Header, Field: name})})
@@ -71,7 +70,7 @@ func (c Chain) policyReadings() (all []policyReading) {
 			if i < 0 {
 				i, all = len(all), append(all, policyReading{reading: r})
 			}
-			all[i].policies = append(all[i].policies, newReader(p.Spec, a))
+			all[i].policies = append(all[i].policies, newReader(p, a))
 		}
 	}
 	return all
@@ -120,7 +119,7 @@ func routeCoverage(s *match.Spec) coverage {
 		spec.Alternatives[i].Conditions = nil
 	}
 	spec.Except = slices.DeleteFunc(slices.Clone(s.Except), func(a match.Alternative) bool { return a.Conditions != nil })
-	return coverage{spec, match.NewIndex([]*match.Spec{spec}, nil)}
+	return coverageOf(spec)
 }
 
 // hostSamples returns requests to a virtual host that the policy may cover.

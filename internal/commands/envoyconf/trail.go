@@ -226,8 +226,7 @@ func (f *Filter) changesOfRequest(c Config, header match.Attribute) (all []chang
 			all = append(all, change{removes: true, isCertain: true, keep: removed.Remedy})
 		}
 	}
-	var effects HeaderEffects
-	effects.add(c)
+	effects := f.effectsOf(c)
 	answers := Get(c.Fields, "http_service", "authorization_response")
 	passed := FindAll(Get(answers, "allowed_upstream_headers"), "patterns")
 	switch isNamed := func(text string) bool { return text == header.Field }; {

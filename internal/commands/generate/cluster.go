@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
@@ -71,9 +71,9 @@ health_checks:
     - header: {key: %s, value: %s}
 common_lb_config: {healthy_panic_threshold: {value: 0}, update_merge_window: 0s}`,
 		Name, c.discovery(), quote(c.cfg.Host), c.cfg.Port, extensions,
-		seconds(max(c.cfg.Timeout, proxies.MinCheckTimeout)), seconds(max(c.cfg.Timeout, time.Second)),
-		seconds(max(c.cfg.Timeout, 2*time.Second)), proxies.NameHeader, proxies.ManifestHeader, c.manifest(), maxCalls,
-		proxies.DegradedHeader, c.balancer(), seconds(proxies.CheckInterval), seconds(c.cfg.Timeout), maxFrames,
+		seconds(max(c.cfg.Timeout, manifest.MinCheckTimeout)), seconds(max(c.cfg.Timeout, time.Second)),
+		seconds(max(c.cfg.Timeout, 2*time.Second)), manifest.NameHeader, manifest.Header, c.manifest(), maxCalls,
+		manifest.DegradedHeader, c.balancer(), seconds(manifest.CheckInterval), seconds(c.cfg.Timeout), maxFrames,
 		c.authority())
 }
 
@@ -88,7 +88,7 @@ func (c *chain) authority() string {
 // balancer returns the field that chooses a replica for each call: the one that a header names, if the policies need
 // that, and otherwise any. With round robin, one of two replicas could get all checks and the other all usage reports.
 func (c *chain) balancer() string {
-	if proxies.NeedsEndsBack(c.included) {
+	if manifest.NeedsEndsBack(c.included) {
 		return namedReplica
 	}
 	return anyReplica

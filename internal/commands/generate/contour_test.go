@@ -18,7 +18,7 @@ func contourFor(t *testing.T, c generate.Contour, policies ...string) string {
 	if err != nil {
 		return "error: " + err.Error()
 	}
-	return out + strings.Join(g.Warnings, "\n")
+	return out + strings.Join(append(g.Mistakes, g.Warnings...), "\n")
 }
 
 func TestContour_FailsOpenOnlyWithAMeter(t *testing.T) {

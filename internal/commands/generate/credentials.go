@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -43,7 +43,7 @@ func (g *Generator) warnOfLostExemptions(header, by, keep string) {
 	for _, r := range g.rules {
 		switch {
 		case !exemptsBy(r, header):
-		case proxies.IsMatchedLate(g.domain, r):
+		case manifest.IsMatchedLate(g.domain, r):
 			g.warn("%s:%d: %s exempts no request with a valid %s, because %s removes that header: %s, "+
 				"or write before_auth: true here and in any policy that it replaces",
 				r.File, r.Line, r.Endpoint.ID, header, by, keep)

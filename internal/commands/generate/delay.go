@@ -10,8 +10,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
@@ -58,15 +58,15 @@ func waitAction(delay time.Duration) string {
 
 // warnOfTimeouts names the timeouts of a connection manager and its routes that end a request while it waits.
 func (g *Generator) warnOfTimeouts(l *listener, m *manager) {
-	check := func(t proxies.Timeout, n *yaml.Node, path ...string) {
+	check := func(t manifest.Timeout, n *yaml.Node, path ...string) {
 		t.Name, t.Length = path[len(path)-1]+t.Name, durationOf(get(n, path...))
 		g.warnOfTimeout(l, t)
 	}
-	check(proxies.Timeout{}, m.config, "stream_idle_timeout")
-	check(proxies.Timeout{}, m.config, "request_timeout")
-	check(proxies.Timeout{}, m.config, "common_http_protocol_options", "max_stream_duration")
+	check(manifest.Timeout{}, m.config, "stream_idle_timeout")
+	check(manifest.Timeout{}, m.config, "request_timeout")
+	check(manifest.Timeout{}, m.config, "common_http_protocol_options", "max_stream_duration")
 	for _, host := range findAll(m.config, "virtual_hosts") {
-		t := proxies.Timeout{Name: " of a route"}
+		t := manifest.Timeout{Name: " of a route"}
 		for _, domain := range envoyconf.Items(get(host, "domains")) {
 			t.Domains = append(t.Domains, domain.Value)
 		}
@@ -91,14 +91,14 @@ func durationOf(n *yaml.Node) time.Duration {
 func (g *Generator) warnOfGatewayTimeouts(m *Manifests) {
 	for _, p := range append(m.ofKind("ClientTrafficPolicy"), m.ofKind("BackendTrafficPolicy")...) {
 		for _, name := range []string{"requestReceivedTimeout", "streamIdleTimeout", "maxStreamDuration"} {
-			g.warnOfTimeout(p, proxies.Timeout{Name: name, Length: durationOf(get(&p.Spec.Timeout, "http", name))})
+			g.warnOfTimeout(p, manifest.Timeout{Name: name, Length: durationOf(get(&p.Spec.Timeout, "http", name))})
 		}
 	}
 }
 
-func (g *Generator) warnOfTimeout(where fmt.Stringer, t proxies.Timeout) {
+func (g *Generator) warnOfTimeout(where fmt.Stringer, t manifest.Timeout) {
 	if problem := t.Problem(g.rules); problem != "" {
-		g.warn("%v: %s: %s", where, problem, proxies.TimeoutRemedy)
+		g.warn("%v: %s: %s", where, problem, manifest.TimeoutRemedy)
 	}
 }
 
@@ -111,18 +111,18 @@ func (g *Generator) warnOfWindows(l *listener, m *manager) {
 		n := get(m.config, "http2_protocol_options", name)
 		return quantity(cmp.Or(getText(n, "value"), getText(n)))
 	}
-	w := proxies.Windows{
+	w := manifest.Windows{
 		Stream: option("initial_stream_window_size"), Connection: option("initial_connection_window_size"),
 		MaxStreams: option("max_concurrent_streams"),
 	}
 	if problem := w.Problem(g.rules); problem != "" {
-		g.warn("%v: %s: %s", l, problem, proxies.WindowRemedy)
+		g.warn("%v: %s: %s", l, problem, manifest.WindowRemedy)
 	}
 }
 
 // warnOfGatewayWindows does the same for a listener of a Gateway. The oldest of its ClientTrafficPolicies applies.
 func (g *Generator) warnOfGatewayWindows(gateway *object, clientPolicies []*object) {
-	where, w := gateway.String(), proxies.Windows{}
+	where, w := gateway.String(), manifest.Windows{}
 	if len(clientPolicies) > 0 {
 		p := clientPolicies[0]
 		where += " with " + p.String()
@@ -130,7 +130,7 @@ func (g *Generator) warnOfGatewayWindows(gateway *object, clientPolicies []*obje
 		w.MaxStreams = quantity(p.Spec.HTTP2.MaxStreams)
 	}
 	if problem := w.InEnvoyGateway().Problem(g.rules); problem != "" {
-		g.warn("%s: %s: %s", where, problem, proxies.GatewayWindowRemedy)
+		g.warn("%s: %s: %s", where, problem, manifest.GatewayWindowRemedy)
 	}
 }
 

@@ -112,7 +112,7 @@ func (r gatewayRun) run(t *testing.T) (all []patchPolicy, warnings []string, err
 		}
 		all = append(all, p)
 	}
-	return all, slices.DeleteFunc(g.Warnings, isOfChosenHeader), nil
+	return all, slices.DeleteFunc(append(g.Mistakes, g.Warnings...), isOfChosenHeader), nil
 }
 
 func TestEnvoyGateway_PatchesEveryListener(t *testing.T) {

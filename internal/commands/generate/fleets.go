@@ -45,7 +45,8 @@ type fleet struct {
 // fleets returns those of the Gateways with these ids, or of all.
 func (g *Generator) fleets(m *Manifests, ids []string) (all []*fleet, err error) {
 	if config := m.config(); config != nil && !config.ExtensionAPIs.AllowsPatches {
-		g.warn("Envoy Gateway ignores the output until extensionApis.enableEnvoyPatchPolicy is true")
+		g.mistakeIf(true, "Envoy Gateway ignores the output, so nothing is limited: "+
+			"set extensionApis.enableEnvoyPatchPolicy to true in its configuration")
 	}
 	for _, gateway := range m.ofKind("Gateway") {
 		if f := g.fleetOf(m, gateway); f != nil {
@@ -163,7 +164,7 @@ func (g *Generator) addSections(ports map[int][]section, m *Manifests, gateway, 
 			continue
 		}
 		s := section{name: prefix + l.Name, isValid: !owner.rejects(l.Name)}
-		clientPolicies := m.clientPolicies(gateway, owner, l.Name)
+		clientPolicies := m.listenerPolicies("ClientTrafficPolicy", gateway, owner, l.Name)
 		s.hasHTTP3 = l.Protocol == "HTTPS" && hasHTTP3(clientPolicies)
 		g.warnOfGatewayWindows(gateway, clientPolicies)
 		if !s.isValid {
@@ -200,14 +201,14 @@ func hasHTTP3(clientPolicies []*object) bool {
 	return slices.ContainsFunc(clientPolicies, enables)
 }
 
-// clientPolicies returns the most specific ClientTrafficPolicies of a listener, the oldest first.
-func (m *Manifests) clientPolicies(gateway, owner *object, name string) []*object {
+// listenerPolicies returns the most specific policies of a kind that a listener has, the oldest first.
+func (m *Manifests) listenerPolicies(kind string, gateway, owner *object, name string) []*object {
 	for _, level := range []struct {
 		target  *object
 		section string
 	}{{owner, name}, {owner, ""}, {gateway, ""}} {
 		isAttached := func(p *object) bool { return p.targets(level.target, level.section) }
-		if policies := filtered(m.ofKind("ClientTrafficPolicy"), isAttached); len(policies) > 0 {
+		if policies := filtered(m.ofKind(kind), isAttached); len(policies) > 0 {
 			return policies
 		}
 	}

@@ -102,6 +102,17 @@ func TestALimitOnUsageBecomesARateOfRequestsInAnOutage(t *testing.T) {
 	}
 }
 
+func TestDurationsHaveNoRoundingError(t *testing.T) {
+	for limit, want := range map[string]string{
+		"rate: 85/s, burst: 160": "1.882s", "rate: 20/s, burst: 21": "1.05s", "rate: 1/s, burst: 100": "100s",
+	} {
+		text, err := fragmentFor(t, 0, "per: {}, token_bucket: {"+limit+"}, fail_mode: fail_open")
+		if err != nil || !strings.Contains(text, "fill_interval: "+want+"}") {
+			t.Errorf("%s: want an interval of %s, got %v:\n%s", limit, want, err, text)
+		}
+	}
+}
+
 func TestAThousandPoliciesTakeLessThan100kB(t *testing.T) {
 	var policies []string
 	for i := range 1000 {

@@ -12,6 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -205,12 +206,9 @@ func (g *Generator) warnOfMesh(m Mesh) {
 
 // warnOfRejectedLogins is for proxies that are known to have a RequestAuthentication.
 func (g *Generator) warnOfRejectedLogins() {
-	for _, r := range g.rules {
-		canBeEarly := r.Kind() != policy.Admitting && !slices.ContainsFunc(r.Spec.Attributes(), match.Attribute.NeedsAuth)
-		if canBeEarly && r.Spec.HasKey(match.ClientAddress) && !r.Spec.SaysBeforeAuth {
-			g.warn("%s:%d: %s does not count requests that a RequestAuthentication or AuthorizationPolicy rejects: "+
-				"write before_auth: true to count them, or before_auth: false", r.File, r.Line, r.Endpoint.ID)
-		}
+	for _, l := range envoyconf.AwaitingBeforeAuth(g.rules) {
+		g.warn("%s does not count requests that a RequestAuthentication or AuthorizationPolicy rejects: %s",
+			envoyconf.Locate(l.Policy), l.Remedy())
 	}
 }
 

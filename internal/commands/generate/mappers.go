@@ -29,7 +29,7 @@ func (c *chain) intoMappers(m *manager) error {
 		set(plain, "body", plainBody())
 	}
 	var generated []*yaml.Node
-	for _, text := range statusMappers() {
+	for _, text := range c.statusMappers() {
 		generated = append(generated, parseGenerated(text))
 	}
 	for _, own := range mappers.Content {

@@ -43,7 +43,7 @@ func TestInto_PutsTheLimitsAheadOfCachesAndSigners(t *testing.T) {
 		{quietly, "cache cors", "late cache cors", "no CORS headers: move user.cors ahead of user.cache"},
 		{quietly, "cache grpc_json_transcoder", "late cache grpc_json_transcoder", "only after transcoding"},
 		{byTenant, "cache header_mutation", "late cache header_mutation", "x-tenant is set by the filter user.header_mutation only after"},
-		{byClaim, "credential_injector jwt_authn cache", "credential_injector jwt_authn late cache", ""},
+		{strings.Replace(byClaim, "org}", "org, if_missing: deny}", 1), "credential_injector jwt_authn cache", "credential_injector jwt_authn late cache", ""},
 		{
 			"match: {claims: {a: b}}, " + byCredential, "credential_injector jwt_authn", "credential_injector jwt_authn late",
 			"replaces the header authorization",

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -18,7 +18,7 @@ func (s *stage) hasOneBucket(r *policy.Policy) (c condition) {
 	isPreflight := allOf(methodNote.is(exact, "OPTIONS"), subject{name: match.PreflightHeader}.isSet())
 	for _, k := range r.Spec.Keys {
 		switch a := k.Attribute; {
-		case a.IsAlwaysSent() || proxies.SkipsWithout(r, k): // hasKeys tests these.
+		case a.IsAlwaysSent() || manifest.SkipsWithout(r, k): // hasKeys tests these.
 		case a.Source == match.Query || a.Source == match.Cookie:
 			picked := subject{name: a.Key(), isPicked: true}
 			isMissing := not(picked.matches(`\C*=\C+`))

@@ -6,14 +6,20 @@ import (
 	"slices"
 
 	"github.com/honestlimit/ratelimit/internal/policy/denial"
+	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // mappers returns the local reply mappers. No reply matches more than one.
-func (c *chain) mappers() []string { return append(statusMappers(), c.unavailableMapper()) }
+func (c *chain) mappers() []string { return append(c.statusMappers(), c.unavailableMapper()) }
 
 // statusMappers returns the mappers that give a denial the status which its policy has chosen.
-func statusMappers() (all []string) {
-	for _, status := range denial.Statuses {
+func (g *Generator) statusMappers() (all []string) {
+	statuses := denial.Statuses
+	demandsLength := func(p *policy.Policy) bool { return p.Denial.Status == http.StatusLengthRequired }
+	if slices.ContainsFunc(g.included.Policies(), demandsLength) {
+		statuses = append(slices.Clip(statuses), http.StatusLengthRequired)
+	}
+	for _, status := range statuses {
 		isChosen := fmt.Sprintf("metadata_filter: {match_if_key_not_found: false, matcher: "+
 			`{filter: %s, path: [{key: %s}], value: {string_match: {exact: "%d"}}}}`, answers, denial.MetadataStatus, status)
 		all = append(all, mapper(isChosen, "true", status))

@@ -160,6 +160,11 @@ type security struct {
 	OIDC *struct{}
 }
 
+// checksSecrets tells whether the policy rejects wrong passwords or keys.
+func (s *security) checksSecrets() bool {
+	return s.BasicAuth != nil || s.APIKeyAuth != nil || s.ExtAuth != nil
+}
+
 // authentication returns the first filter that authenticates for the policy, "" if none does, and the effects of all.
 func (s *security) authentication() (filter string, e *envoyconf.HeaderEffects) {
 	e = &envoyconf.HeaderEffects{}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -95,7 +96,7 @@ func blame(rules []*policy.Policy) string {
 	for _, r := range rules {
 		if !slices.Contains(teams, r.Spec.Team) {
 			teams = append(teams, r.Spec.Team)
-			text += fmt.Sprintf("\n%s of the team %s causes this", where(r), r.Spec.Team)
+			text += fmt.Sprintf("\n%s of the team %s causes this", envoyconf.Locate(r), r.Spec.Team)
 		}
 	}
 	return text + "\n" + SkipAdvice(teams)

@@ -44,4 +44,8 @@ func celList(texts []string) string {
 	return "[" + strings.Join(quoted, ", ") + "]"
 }
 
-func seconds(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) + "s" }
+// seconds uses no float, which can have more than the nine decimals that Envoy accepts.
+func seconds(d time.Duration) string {
+	decimals := strings.TrimRight(fmt.Sprintf(".%09d", d%time.Second), ".0")
+	return fmt.Sprintf("%d%ss", d/time.Second, decimals)
+}

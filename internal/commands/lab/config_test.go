@@ -119,7 +119,7 @@ func decides(store interface{ Submit(*failure.Call) }) func(context.Context) err
 	endpoint := &limit.Endpoint{Domain: "test", ID: "test", FailMode: limit.FailClosed}
 	plenty := limit.NewTokenBucket(1e6*limit.Micro, limit.Rate{Micro: limit.Micro, Period: limit.Micro})
 	return func(ctx context.Context) error {
-		charges := []limit.Charge{{Key: "rl:v1:" + keyOf(0), Limits: []limit.Limit{plenty}, Cost: 1, Endpoint: endpoint}}
+		charges := []limit.Charge{{Op: limit.Spend, Key: "rl:v1:" + keyOf(0), Limits: []limit.Limit{plenty}, Cost: 1, Endpoint: endpoint}}
 		call := failure.NewCall(charges, time.Now().Add(time.Second))
 		store.Submit(call)
 		select {

@@ -158,16 +158,14 @@ func Get(ctx context.Context, client *http.Client, url string) ([]byte, error) {
 	return io.ReadAll(resp.Body)
 }
 
-// Listens checks that something accepts connections on the TCP address addr.
-func Listens(addr string) func(context.Context) error {
-	return func(ctx context.Context) error { return listens(ctx, "tcp", addr) }
-}
-
-func listens(ctx context.Context, network, addr string) error {
-	dialer := net.Dialer{Timeout: time.Second}
-	conn, err := dialer.DialContext(ctx, network, addr)
-	if err != nil {
-		return err
+// Listens checks that something accepts connections at an address. The network is tcp or unix.
+func Listens(network, addr string) func(context.Context) error {
+	return func(ctx context.Context) error {
+		dialer := net.Dialer{Timeout: time.Second}
+		conn, err := dialer.DialContext(ctx, network, addr)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
 	}
-	return conn.Close()
 }

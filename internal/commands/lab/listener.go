@@ -3,13 +3,8 @@ package lab
 import (
 	"fmt"
 	"net"
-	"slices"
 	"sync"
-	"time"
 )
-
-// maxDials bounds how many times a Listener remembers: the newest are kept.
-const maxDials = 1 << 16
 
 // Listener accepts connections on a free port of 127.0.0.1 and gives each one to a function. Closing it ends all of
 // them, and waits for the function.
@@ -20,7 +15,6 @@ type Listener struct {
 	mu     sync.Mutex
 	closed bool
 	conns  map[net.Conn]struct{}
-	dials  []time.Time
 }
 
 // Listen returns a Listener that has its port, and accepts nothing before Accept. The caller must Close it. The port
@@ -45,7 +39,6 @@ func (l *Listener) Accept(handle func(net.Conn)) {
 			if err != nil {
 				return
 			}
-			l.record()
 			if !l.Track(c) {
 				return
 			}
@@ -59,13 +52,6 @@ func (l *Listener) Accept(handle func(net.Conn)) {
 
 // Addr is the host:port to connect to.
 func (l *Listener) Addr() string { return l.listener.Addr().String() }
-
-// Dials are the times at which connections were accepted, the oldest first.
-func (l *Listener) Dials() []time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Clone(l.dials)
-}
 
 // Cut closes every connection there is. New ones are accepted.
 func (l *Listener) Cut() {
@@ -85,15 +71,6 @@ func (l *Listener) Close() error {
 	l.Cut()
 	l.handling.Wait()
 	return err
-}
-
-func (l *Listener) record() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.dials) == maxDials {
-		l.dials = slices.Delete(l.dials, 0, maxDials/2)
-	}
-	l.dials = append(l.dials, time.Now())
 }
 
 // Track makes Cut and Close end the connection too. It is false if Close was called before, and then c is closed.

@@ -6,7 +6,6 @@ import (
 	"net"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -31,7 +30,8 @@ type Network struct {
 // cut is two sides that do not hear each other.
 type cut struct{ a, b []string }
 
-func newNetwork() *Network {
+// NewNetwork returns one without nodes. The caller must Close it.
+func NewNetwork() *Network {
 	return &Network{
 		names: map[string]string{}, rates: map[string]int{}, delays: map[string]time.Duration{},
 		changed: make(chan struct{}),
@@ -184,8 +184,8 @@ func (n *Network) name(source, node string) {
 	n.names[source] = node
 }
 
-// close ends every proxy and waits for it.
-func (n *Network) close() error {
+// Close ends every proxy and waits for it.
+func (n *Network) Close() error {
 	n.mu.Lock()
 	proxies := n.proxies
 	if !n.closed {
@@ -205,56 +205,14 @@ func (n *Network) close() error {
 const proxyBuffer = 16 << 10
 
 // Proxy is the network between one server and its clients, on a loopback port of its own. Every node of a set with
-// Config.Proxied has one, which Set.Network controls; StartProxy makes one for any other server.
+// Config.Proxied has one, which Set.Network controls.
 type Proxy struct {
 	*Listener
 	net      *Network
 	owner    string // the node behind it
 	network  string // of the server: tcp or unix
 	upstream string
-	open     atomic.Int64
 }
-
-// server is the name of the only node in the Network of a proxy that StartProxy has made.
-const server = "server"
-
-// StartProxy starts a proxy in front of the address. The caller must call stop, which also ends what a fault holds up.
-func StartProxy(network, addr string) (p *Proxy, stop func() error, err error) {
-	n := newNetwork()
-	p, err = n.add(server, network, addr)
-	return p, n.close, err
-}
-
-// Delay holds every answer back for d.
-func (p *Proxy) Delay(d time.Duration) { p.set(func(n *Network) { n.delays[server] = d }) }
-
-// Drip hands answers on byte by byte, one each interval.
-func (p *Proxy) Drip(interval time.Duration) {
-	p.set(func(n *Network) { n.rates[Clients] = int(time.Second / interval) })
-}
-
-// Blackhole lets nothing pass in either direction while every connection, old or new, stays open: the half-open
-// connection of a peer that lost its power.
-func (p *Proxy) Blackhole() {
-	p.set(func(n *Network) { n.cuts = []cut{{a: []string{server}, b: []string{Clients}}} })
-}
-
-// Heal ends all faults. What was held back arrives; connections that were opened during Blackhole are closed.
-func (p *Proxy) Heal() { p.set(func(*Network) {}) }
-
-// set replaces the fault that there is.
-func (p *Proxy) set(fault func(*Network)) {
-	p.net.mu.Lock()
-	defer p.net.mu.Unlock()
-	clear(p.net.delays)
-	clear(p.net.rates)
-	p.net.cuts = nil
-	fault(p.net)
-	p.net.announce()
-}
-
-// Conns is the number of connections that reach the server.
-func (p *Proxy) Conns() int { return int(p.open.Load()) }
 
 // serve carries one connection until either end closes it.
 func (p *Proxy) serve(client net.Conn) {
@@ -272,8 +230,6 @@ func (p *Proxy) serve(client net.Conn) {
 		return
 	}
 	defer p.Drop(server)
-	p.open.Add(1)
-	defer p.open.Add(-1)
 	limitBuffers(client)
 	limitBuffers(server)
 	var up sync.WaitGroup
@@ -330,8 +286,8 @@ func limitBuffers(c net.Conn) {
 	}
 }
 
-// add puts a proxy in front of the address of the node called owner.
-func (n *Network) add(owner, network, addr string) (*Proxy, error) {
+// Add puts a proxy in front of the address of the node called owner.
+func (n *Network) Add(owner, network, addr string) (*Proxy, error) {
 	l, err := Listen()
 	if err != nil {
 		return nil, err

@@ -40,7 +40,7 @@ func newSet(cfg Config, replicas int) (*Set, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("lab: %w", err)
 	}
-	return &Set{cfg: cfg, tls: clientTLS, network: newNetwork()}, nil
+	return &Set{cfg: cfg, tls: clientTLS, network: NewNetwork()}, nil
 }
 
 // Nodes are all nodes, data nodes and Sentinels, in the order in which they were started.
@@ -95,7 +95,7 @@ func (s *Set) Close() error {
 			ends.Go(func() { errs[i] = n.close() })
 		}
 		ends.Wait()
-		s.closed = errors.Join(append(errs, s.network.close())...)
+		s.closed = errors.Join(append(errs, s.network.Close())...)
 	})
 	return s.closed
 }

@@ -51,14 +51,14 @@ func TestRun_FindsABufferBehindALimitOnContentLength(t *testing.T) {
 		isAhead      bool
 		want         string
 	}{
-		"behind":                 {want: "warn"},
+		"behind":                 {want: "fail"},
 		"ahead":                  {isAhead: true},
-		"on a route of uploads":  {file: only("name: big"), want: "warn"},
-		"on another route":       {file: only("name: images")},
-		"disabled by its config": {file: []string{`domains: ["*"]`, `domains: ["*"]` + disable}},
+		"on a route of uploads":  {file: only("name: big"), want: "fail"},
+		"on another route":       {file: only("name: images"), isAhead: true, want: "fail"},
+		"disabled by its config": {file: []string{`domains: ["*"]`, `domains: ["*"]` + disable}, isAhead: true, want: "fail"},
 		"another cost":           {policy: []string{"content-length", "x-size"}},
-		"before_auth":            {policy: []string{"cost:", "before_auth: true, cost:"}, want: "pass"},
-		"a condition":            {policy: []string{"/upload}", "/upload, headers: {x-kind: a}}"}, want: "pass"},
+		"before_auth":            {policy: []string{"cost:", "before_auth: true, cost:"}, want: "fail"},
+		"a condition":            {policy: []string{"/upload}", "/upload, headers: {x-kind: a}}"}, want: "fail"},
 		"behind a proxy":         {file: []string{": edge\n          ", ": edge\n          " + hops}, want: "pass"},
 	} {
 		set, file := load(t, edited(t, policies, c.policy...)), bootstrap

@@ -112,25 +112,40 @@ func (l *linter) normalization(listener *listener) {
 
 // catchAll finds limits that another spelling avoids, by reaching the same backend through a more general route.
 func (l *linter) catchAll(routes []*route) {
-	byCluster := map[string][]*route{}
+	type place struct {
+		cluster string
+		host    *routev3.VirtualHost
+	}
+	byPlace, ofAnyHost := map[place][]*route{}, map[string][]*route{}
 	for _, r := range routes {
-		byCluster[r.action.GetCluster()] = append(byCluster[r.action.GetCluster()], r)
+		at := place{r.action.GetCluster(), r.host}
+		byPlace[at] = append(byPlace[at], r)
+		if slices.Contains(r.host.GetDomains(), "*") {
+			ofAnyHost[at.cluster] = append(ofAnyHost[at.cluster], r)
+		}
 	}
 	for _, r := range routes {
-		for _, other := range byCluster[r.action.GetCluster()] {
-			m := other.source.GetMatch()
-			switch prefix := cmp.Or(m.GetPrefix(), m.GetPathSeparatedPrefix()); {
-			case prefix == "" || !strings.HasPrefix(r.path(), prefix) || !r.limitsMoreThan(other):
-			case other.host == r.host:
-				if prefix != r.path() {
-					l.normalization(r.listener)
-				}
-			case slices.Contains(other.host.GetDomains(), "*") && r.missedHost() != "":
+		cluster, path := r.action.GetCluster(), r.path()
+		isWayAround := func(other *route) bool {
+			return other.prefix() != "" && strings.HasPrefix(path, other.prefix()) && r.limitsMoreThan(other)
+		}
+		for _, other := range byPlace[place{cluster, r.host}] {
+			if other.prefix() != path && isWayAround(other) {
+				l.normalization(r.listener)
+			}
+		}
+		for _, other := range ofAnyHost[cluster] {
+			if other.host != r.host && isWayAround(other) && r.missedHost() != "" {
 				l.warn("spelling/port", r.name, "a request with "+r.missedHost()+" in its host reaches the same backend "+
 					"through virtual host "+other.host.GetName()+", without this limit")
 			}
 		}
 	}
+}
+
+// prefix returns "" if the route does not match by one.
+func (r *route) prefix() string {
+	return cmp.Or(r.source.GetMatch().GetPrefix(), r.source.GetMatch().GetPathSeparatedPrefix())
 }
 
 // missedHost names a spelling of the host that the route's virtual host does not match, or returns "".

@@ -54,10 +54,13 @@ func (l *linter) wrappedSettings(r *route) {
 // outage filters inside it.
 func (l *linter) compositeMatcher(of *listener, s stage) {
 	for _, f := range s.behind {
-		if l.matchers[f] || !wrapsOutageFilters(f.HttpFilter) {
+		if l.matchers[f] {
 			continue
 		}
 		l.matchers[f] = true
+		if !wrapsOutageFilters(f.HttpFilter) {
+			continue
+		}
 		text := protojson.MarshalOptions{UseProtoNames: true}.Format(f.HttpFilter)
 		has := func(word string) bool { return strings.Contains(text, `"`+word+`"`) }
 		isNegated := has("not_matcher") || has("notMatcher")

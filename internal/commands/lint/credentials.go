@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
@@ -17,7 +17,7 @@ func (l *linter) lostExemptions(s stage, where string) {
 	for _, f := range s.ahead {
 		for _, removed := range f.RemovedCredentials {
 			for _, p := range d.Policies() {
-				isLost := p.Spec != nil && proxies.IsMatchedLate(d, p) && p.Spec.ExemptsBy(removed.Header, len(p.Replaces) > 0)
+				isLost := p.Spec != nil && p.Spec.ExemptsBy(removed.Header, len(p.Replaces) > 0) && manifest.IsMatchedLate(d, p)
 				if isLost && !s.sendsAsSent(removed.Header) {
 					l.note("removed-credential", where, "policy "+p.Endpoint.ID+" exempts no request with a valid "+
 						removed.Header+", because "+f.GetName()+" removes that header")

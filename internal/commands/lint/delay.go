@@ -6,7 +6,7 @@ import (
 
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
@@ -37,7 +37,7 @@ func (l *linter) delays(r *route, s stage, where string) {
 // timeouts finds those that end a request while it waits. A route's own take the place of the listener's.
 func (l *linter) timeouts(r *route, s stage) {
 	m, policies := r.listener.manager, l.set.Domain(s.domain).Policies()
-	check := func(where string, t proxies.Timeout) {
+	check := func(where string, t manifest.Timeout) {
 		matched := r.source.GetMatch()
 		t.Domains, t.Path = r.host.GetDomains(), matched.GetPath()
 		t.Prefix = cmp.Or(matched.GetPrefix(), matched.GetPathSeparatedPrefix())
@@ -45,17 +45,17 @@ func (l *linter) timeouts(r *route, s stage) {
 			l.warn("delay/timeout", where, problem)
 		}
 	}
-	check(r.listener.name, proxies.Timeout{Name: "request_timeout", Length: m.GetRequestTimeout().AsDuration()})
+	check(r.listener.name, manifest.Timeout{Name: "request_timeout", Length: m.GetRequestTimeout().AsDuration()})
 	if own := r.action.GetIdleTimeout(); own != nil {
-		check(r.name, proxies.Timeout{Name: "idle_timeout", Length: own.AsDuration()})
+		check(r.name, manifest.Timeout{Name: "idle_timeout", Length: own.AsDuration()})
 	} else {
-		check(r.listener.name, proxies.Timeout{Name: "stream_idle_timeout", Length: m.GetStreamIdleTimeout().AsDuration()})
+		check(r.listener.name, manifest.Timeout{Name: "stream_idle_timeout", Length: m.GetStreamIdleTimeout().AsDuration()})
 	}
 	where, longest := r.name, r.action.GetMaxStreamDuration().GetMaxStreamDuration()
 	if longest == nil {
 		where, longest = r.listener.name, m.GetCommonHttpProtocolOptions().GetMaxStreamDuration()
 	}
-	check(where, proxies.Timeout{Name: "max_stream_duration", Length: longest.AsDuration()})
+	check(where, manifest.Timeout{Name: "max_stream_duration", Length: longest.AsDuration()})
 }
 
 // windows finds an HTTP/2 connection window that waiting uploads can use up.
@@ -64,7 +64,7 @@ func (l *linter) windows(listener *listener, s stage) {
 	if codec == hcmv3.HttpConnectionManager_HTTP1 || codec == hcmv3.HttpConnectionManager_HTTP3 {
 		return
 	}
-	w := proxies.Windows{
+	w := manifest.Windows{
 		Stream:     options.GetInitialStreamWindowSize().GetValue(),
 		Connection: options.GetInitialConnectionWindowSize().GetValue(),
 		MaxStreams: options.GetMaxConcurrentStreams().GetValue(),

@@ -10,8 +10,8 @@ import (
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
 
@@ -88,7 +88,7 @@ func (l *linter) unpatched(listener *listener) {
 }
 
 func (l *linter) expectsGenerated() bool {
-	hasMatch := func(domain string) bool { return len(proxies.Matched(l.set.Domain(domain))) > 0 }
+	hasMatch := func(domain string) bool { return len(manifest.Matched(l.set.Domain(domain))) > 0 }
 	return l.clusters[envoyconf.Generated] != nil || l.set != nil && slices.ContainsFunc(l.set.Domains(), hasMatch)
 }
 

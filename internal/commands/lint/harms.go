@@ -21,6 +21,8 @@ func (l *linter) harms(of *listener, routes []*route) {
 	late := stages[len(stages)-1]
 	chain := l.chainOf(of)
 	chain.Domain = l.domain(late.question)
+	trustsProxies := of.manager.GetXffNumTrustedHops() > 0 || len(of.manager.GetOriginalIpDetectionExtensions()) > 0
+	chain.IsBehindProxy = trustsProxies || of.partial || of.inbound
 	readsClaims := slices.ContainsFunc(late.attributes(), func(a match.Attribute) bool {
 		return a.AsText().Source == match.Claim
 	})
@@ -30,6 +32,9 @@ func (l *linter) harms(of *listener, routes []*route) {
 		chain.AddsClaims = readsClaims && slices.ContainsFunc(providers, envoyconf.Provider.MayHaveOurKey)
 		l.addHarms("side-effect", of, chain.Harms())
 		l.addHarms("header", of, chain.MissedHeaders())
+		l.addHarms("before-auth", of, chain.UncountedGuesses())
+		l.addHarms("content-length", of, chain.UnmeasuredUploads())
+		l.addHarms("spelling", of, chain.StrippedPrefixes())
 	}
 }
 
@@ -63,12 +68,21 @@ func (c *config) chainOf(of *listener) envoyconf.Chain {
 
 func (l *linter) addHarms(check string, of *listener, harms []envoyconf.Harm) {
 	for _, h := range harms {
-		r := report.Result{Check: check, Status: report.Pass, Where: []string{of.name}, Reason: h.Problem, Remedy: h.Remedy}
-		if h.Certainty == envoyconf.Certain {
-			r.Status = report.Warn
-		}
-		l.results.Add(r)
+		l.addHarm(check, of.name, h)
 	}
+}
+
+func (l *linter) addHarm(check, where string, h envoyconf.Harm) {
+	r := report.Result{Check: check, Where: []string{where}, Reason: h.Problem, Remedy: h.Advice()}
+	switch h.Certainty {
+	case envoyconf.Mistake:
+		r.Status = l.mistake
+	case envoyconf.Certain:
+		r.Status = report.Warn
+	case envoyconf.Suspected, envoyconf.Guessed:
+		r.Status = report.Pass
+	}
+	l.results.Add(r)
 }
 
 // exposedClusters finds the routes that let a client choose a generated cluster, in any listener.

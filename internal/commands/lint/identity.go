@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 	exprv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/rate_limit_descriptors/expr/v3"
 
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
@@ -55,11 +54,10 @@ func (r *route) writesPayload(filters []*httpFilter, key string) bool {
 		if r.listener.partial && f.GetName() == jwtFilter && (key == "payload" || strings.ContainsAny(key, ".:@/")) {
 			return true // Istio's key is "payload", or the issuer in older versions.
 		}
-		config := &jwtv3.JwtAuthentication{}
-		if f.GetTypedConfig().UnmarshalTo(config) != nil {
-			return r.handled([]*httpFilter{f}, jwtFilter) && !f.Is("rbac")
+		if f.jwt == nil {
+			return !f.Is("rbac") && r.handled([]*httpFilter{f}, jwtFilter)
 		}
-		for _, p := range config.GetProviders() {
+		for _, p := range f.jwt.GetProviders() {
 			if key == p.GetPayloadInMetadata() || key == p.GetHeaderInMetadata() || key == p.GetFailedStatusInMetadata() {
 				return true
 			}
@@ -68,11 +66,7 @@ func (r *route) writesPayload(filters []*httpFilter, key string) bool {
 	})
 }
 
-// allowsMissingJWT tells whether f is a jwt_authn filter that allows requests without a JWT.
-func allowsMissingJWT(f *httpFilter) bool {
-	config := &jwtv3.JwtAuthentication{}
-	return f.GetTypedConfig().UnmarshalTo(config) == nil && strings.Contains(config.String(), "allow_missing")
-}
+func allowsMissingJWT(f *httpFilter) bool { return f.allowsMissingJWT }
 
 // isDerived tells whether the descriptor is that of a policy with match or per, whose values the service normalizes.
 // Without policies it goes by the form: the endpoint id, and then expressions that are empty for a missing value.

@@ -501,7 +501,7 @@ func TestRun_FindsNothingInOurOwnFiles(t *testing.T) {
 				if filepath.Base(path) == "minimal-envoy.yaml" {
 					policies = "../../../envoy/examples/minimal-policy.yaml"
 				}
-				if cfg.Policies, err = policy.Load(policies); err != nil {
+				if cfg.Policies, err = policy.Load(policy.Own, policies); err != nil {
 					return err
 				}
 			}

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/commands/envoyconf"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -15,6 +15,8 @@ import (
 type escape struct {
 	match.Attribute
 	effect string
+	// isOfTeam is true if a team has written the policy. Its mistake must not fail the others.
+	isOfTeam bool
 }
 
 // madeUpValues finds escapes that no filter in front of a stage verifies.
@@ -34,8 +36,12 @@ func (l *linter) madeUpValues(r *route, s stage) {
 		case r.handled(own, e.Field), r.listener.verifiesElsewhere(e.Field):
 		case r.listener.manager.GetXffNumTrustedHops() > 0 || r.listener.partial || r.listener.inbound:
 			l.add(report.Skip, "forgeable/made-up", r.listener.name, "unless a proxy or a filter in front verifies it, "+reason)
-		default:
+		case e.isOfTeam:
 			l.warn("forgeable/made-up", r.listener.name, reason)
+		default:
+			l.addHarm("forgeable", r.listener.name, envoyconf.Harm{
+				Problem: reason, Remedy: remedies["forgeable/made-up"], Certainty: envoyconf.Mistake,
+			})
 		}
 	}
 }
@@ -53,33 +59,33 @@ func escapesOf(d *policy.Domain) (all []escape) {
 		return a.Source == match.Header || a.Source == match.Query || a.Source == match.Cookie
 	}
 	// withAnyValue adds the conditions that any value meets. Other conditions can be a secret.
-	withAnyValue := func(alternatives []match.Alternative, effect string) {
+	withAnyValue := func(p *policy.Policy, alternatives []match.Alternative, effect string) {
 		for _, a := range alternatives {
 			for _, c := range a.Conditions {
 				acceptsAll := func(p match.Pattern) bool { return strings.Join(p.Wildcard, "") == "" }
 				if isChosen(c.Attribute) && slices.ContainsFunc(c.Patterns(), acceptsAll) {
-					all = append(all, escape{c.Attribute, effect})
+					all = append(all, escape{c.Attribute, effect, p.Spec.Team != ""})
 				}
 			}
 		}
 	}
-	for _, p := range proxies.Matched(d) {
+	for _, p := range manifest.Matched(d) {
 		if p.Shadow {
 			continue
 		}
 		if p.Kind() == policy.Counting {
-			withAnyValue(p.Spec.Except, "which exempts it from "+p.Endpoint.ID)
+			withAnyValue(p, p.Spec.Except, "which exempts it from "+p.Endpoint.ID)
 		}
 		if len(p.Replaces) == 0 {
 			continue
 		}
 		replaces := "which replaces " + strings.Join(p.Replaces, " and ") + " by " + p.Endpoint.ID
 		if p.Kind() == policy.Admitting {
-			withAnyValue(p.Spec.Alternatives, replaces)
+			withAnyValue(p, p.Spec.Alternatives, replaces)
 		}
 		for _, k := range p.Spec.Keys {
 			if isChosen(k.Attribute) && !k.Shared {
-				all = append(all, escape{k.Attribute, replaces + ", with a new bucket for each value"})
+				all = append(all, escape{k.Attribute, replaces + ", with a new bucket for each value", p.Spec.Team != ""})
 			}
 		}
 	}

@@ -70,7 +70,7 @@ func load(t *testing.T, text string) *policy.Set {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	set, err := policy.Load(file)
+	set, err := policy.Load(policy.Own, file)
 	if err != nil {
 		t.Fatal(err)
 	}

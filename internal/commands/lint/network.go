@@ -13,8 +13,8 @@ import (
 	rlsv3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -141,7 +141,7 @@ func (l *linter) unlimitedBesideNetwork() {
 	if l.set == nil || l.networkLimits == nil {
 		return
 	}
-	isForHTTP := func(domain string) bool { return len(proxies.Matched(l.set.Domain(domain))) > 0 }
+	isForHTTP := func(domain string) bool { return len(manifest.Matched(l.set.Domain(domain))) > 0 }
 	if !slices.ContainsFunc(l.set.Domains(), isForHTTP) {
 		return
 	}

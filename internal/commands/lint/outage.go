@@ -117,8 +117,11 @@ func (r *route) refusesWithout(metadata string, filters []*httpFilter, headers .
 // localLimits returns the enforced local_ratelimit filters, which are those with filter_enabled and filter_enforced.
 func (r *route) localLimits(filters []*httpFilter) (all []*localv3.LocalRateLimit) {
 	for _, f := range filters {
-		if local := new(localv3.LocalRateLimit); r.inForce(f).UnmarshalTo(local) == nil &&
-			local.GetFilterEnabled().GetDefaultValue().GetNumerator() > 0 &&
+		local := f.local
+		if typed := r.inForce(f); typed != f.GetTypedConfig() {
+			local = unpack(typed, &localv3.LocalRateLimit{})
+		}
+		if local.GetFilterEnabled().GetDefaultValue().GetNumerator() > 0 &&
 			local.GetFilterEnforced().GetDefaultValue().GetNumerator() > 0 {
 			all = append(all, local)
 		}

@@ -7,7 +7,7 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -41,8 +41,8 @@ func (l *linter) plain(r *route, q question) {
 		return
 	}
 	l.sendsAll(d)
-	for _, p := range proxies.Matched(d) {
-		if why, _ := proxies.PlainGap(&barest, p.Spec, p); why != "" {
+	for _, p := range manifest.Matched(d) {
+		if why, _ := manifest.PlainGap(&barest, p.Spec, p); why != "" {
 			l.fail("stale/plain", r.name, "policy "+p.Endpoint.ID+" is not enforced: the proxy "+why)
 		}
 	}
@@ -108,7 +108,7 @@ func (l *linter) plainOutage(r *route, q question, request *match.Request) {
 	}
 	var closed, open *policy.Policy
 	if d := l.domain(q); d != nil {
-		closed, open = proxies.FirstFailing(d, limit.FailClosed), proxies.FirstFailing(d, limit.FailOpen)
+		closed, open = manifest.FirstFailing(d, limit.FailClosed), manifest.FirstFailing(d, limit.FailOpen)
 	}
 	filter := "filter " + q.filter + " of " + r.listener.name
 	switch {
@@ -176,7 +176,7 @@ func (l *linter) repeatable(r *route, e entry, d *policy.Domain) {
 		return
 	}
 	reads := func(p *policy.Policy) bool { return slices.Contains(p.Spec.Attributes(), match.ContentTypeHeader) }
-	if e.header == match.ContentTypeHeader.Field && (d == nil || !slices.ContainsFunc(proxies.Matched(d), reads)) {
+	if e.header == match.ContentTypeHeader.Field && (d == nil || !slices.ContainsFunc(manifest.Matched(d), reads)) {
 		return // It only tells the service to answer in gRPC.
 	}
 	overwrites := func(o *corev3.HeaderValueOption) bool {

@@ -60,8 +60,8 @@ func TestRun_FindsGeneratedFiltersThatWereMoved(t *testing.T) {
 		finds(t, kind+" ahead of the early stage", set, rearranged(t, files["edge"], ".early", insert(kind)), want)
 	}
 	finds(t, "cors ahead of the note", set, rearranged(t, files["edge"], ".note", insert("cors.v3.Cors")), "")
-	for _, suffix := range []string{".early", ".response"} {
-		finds(t, "authentication ahead of "+suffix, set, rearranged(t, files["edge"], suffix, insert("basic_auth.v3.BasicAuth")), "generated")
+	for suffix, want := range map[string]string{".early": "before-auth generated", ".response": "generated"} {
+		finds(t, "authentication ahead of "+suffix, set, rearranged(t, files["edge"], suffix, insert("basic_auth.v3.BasicAuth")), want)
 	}
 	finds(t, "a stage twice", set, rearranged(t, files["edge"], ".fail_closed", func(list []any, i int) []any {
 		return slices.Insert(list, i+4, slices.Clone(list[i-2:i+4])...)

@@ -3,9 +3,10 @@ package load
 import (
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/dustin/go-humanize"
 )
 
 // WriteText writes the report for a reader.
@@ -44,11 +45,12 @@ func (t *text) table(rows ...string) {
 func (t *text) head(r Report) {
 	t.linef("%s loop, %d connections x %d streams, %.2f s at %s", r.Loop, r.Connections, r.Streams,
 		r.All.Seconds, r.Target)
-	t.linef("keys           %s, %s, seed %d", grouped(int64(r.Keys)), r.Dist, r.Seed)
-	t.linef("requests       %s, %s a second", grouped(r.All.Requests), grouped(int64(r.All.RequestsPerSecond)))
+	t.linef("keys           %s, %s, seed %d", humanize.Comma(int64(r.Keys)), r.Dist, r.Seed)
+	t.linef("requests       %s, %s a second", humanize.Comma(r.All.Requests),
+		humanize.Comma(int64(r.All.RequestsPerSecond)))
 	if r.OfferedPerSecond > 0 {
 		t.linef("offered        %s a second; %s could not be offered; sent late by up to %s, p99 %s",
-			grouped(int64(r.OfferedPerSecond)), grouped(r.NotOffered), span(r.SendDelayMax), span(r.SendDelayP99))
+			humanize.Comma(int64(r.OfferedPerSecond)), humanize.Comma(r.NotOffered), span(r.SendDelayMax), span(r.SendDelayP99))
 	}
 	t.linef("connections    %d opened, %d attempts failed", r.ConnectionsOpened, r.ConnectionsFailed)
 }
@@ -62,12 +64,12 @@ func (t *text) answers(p Phase) {
 		if a.Reason != "" && a.Reason != a.Answer {
 			kind += " " + a.Reason
 		}
-		rows[i] = fmt.Sprintf("%s\t%s\t%s", kind, grouped(a.Requests), percent(a.Requests, p.Requests))
+		rows[i] = fmt.Sprintf("%s\t%s\t%s", kind, humanize.Comma(a.Requests), percent(a.Requests, p.Requests))
 	}
 	t.table(rows...)
 	if p.Unmatched > 0 {
 		t.linef("  no policy matched %s requests, so nothing limited them: check the domain and the keys of the descriptor",
-			grouped(p.Unmatched))
+			humanize.Comma(p.Unmatched))
 	}
 }
 
@@ -111,8 +113,8 @@ func (t *text) fault(f *FaultReport) {
 	rows := []string{"\tseconds\trequests\ta second\tOK\tover limit\terrors\tunanswered\tdegraded\tp50\tp99\tworst"}
 	for _, p := range f.Phases {
 		rows = append(rows, fmt.Sprintf("%s\t%.2f\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", p.Name, p.Seconds,
-			grouped(p.Requests), grouped(int64(p.RequestsPerSecond)), grouped(p.Admitted), grouped(p.OverLimit),
-			grouped(p.Errors), grouped(p.Unanswered), grouped(p.Degraded),
+			humanize.Comma(p.Requests), humanize.Comma(int64(p.RequestsPerSecond)), humanize.Comma(p.Admitted),
+			humanize.Comma(p.OverLimit), humanize.Comma(p.Errors), humanize.Comma(p.Unanswered), humanize.Comma(p.Degraded),
 			span(p.Latency.P50), span(p.Latency.P99), span(p.Latency.Max)))
 	}
 	t.table(rows...)
@@ -130,15 +132,16 @@ func (t *text) fault(f *FaultReport) {
 func (t *text) overshoot(o *Overshoot) {
 	t.linef("")
 	t.linef("limit of %g hits a second and a burst of %g, over %.2f s, keys: %s", o.LimitPerSecond, o.LimitBurst,
-		o.Seconds, grouped(int64(o.Keys)))
-	t.linef("  admitted %s hits of %s that the limit allows (%.4g %%)", grouped(o.Admitted), grouped(int64(o.Allowed)),
+		o.Seconds, humanize.Comma(int64(o.Keys)))
+	t.linef("  admitted %s hits of %s that the limit allows (%.4g %%)", humanize.Comma(o.Admitted),
+		humanize.Comma(int64(o.Allowed)),
 		100*ratio(float64(o.Admitted), o.Allowed))
 	if o.KeysOver == 0 {
 		t.linef("  no key was admitted more than its limit")
 		return
 	}
-	t.linef("  keys over their limit: %s, by %s hits; key %d was admitted the most, %s", grouped(int64(o.KeysOver)),
-		grouped(int64(o.Excess)), o.WorstKey, grouped(o.WorstAdmitted))
+	t.linef("  keys over their limit: %s, by %s hits; key %d was admitted the most, %s", humanize.Comma(int64(o.KeysOver)),
+		humanize.Comma(int64(o.Excess)), o.WorstKey, humanize.Comma(o.WorstAdmitted))
 }
 
 // span is a duration in seconds with three digits and a unit that fits.
@@ -153,15 +156,6 @@ func span(seconds float64) string {
 	default:
 		return fmt.Sprintf("%.2f s", seconds)
 	}
-}
-
-// grouped writes 1234567 as 1,234,567.
-func grouped(n int64) string {
-	s := strconv.FormatInt(n, 10)
-	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
-		s = s[:i] + "," + s[i:]
-	}
-	return s
 }
 
 func percent(n, of int64) string {

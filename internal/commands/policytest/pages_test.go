@@ -136,7 +136,7 @@ func TestPages_CasesOfTheGuidesHold(t *testing.T) {
 			if try == nil {
 				t.Fatal("the guide names no policies")
 			}
-			set, err := policy.Load(docs + try[1])
+			set, err := policy.Load(policy.Own, docs+try[1])
 			must(t, err)
 			if report := wantPass(t, set, path, read(t, path)); len(report.Unreached) > 0 {
 				t.Error(report)

@@ -1,6 +1,7 @@
 package policytest_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -171,6 +172,23 @@ func BenchmarkRun_100000Requests(b *testing.B) {
 			set := policies(b, "{domain: shop, policies: ["+c.policies+"]}")
 			for b.Loop() {
 				wantPass(b, set, "t.yaml", withSteps(step))
+			}
+		})
+	}
+}
+
+func BenchmarkRun_ATestForEachPolicy(b *testing.B) {
+	for _, n := range []int{300, 3000} {
+		file, tests := "domain: shop\npolicies:\n", "tests:\n"
+		for i := range n {
+			file += fmt.Sprintf("- {endpoint_id: p%d, match: {path: /%[1]d}, token_bucket: {rate: 9/s}, fail_mode: fail_open, "+
+				"fallback_rate_per_process: 5/s}\n", i)
+			tests += fmt.Sprintf("- {name: t%d, steps: [{redis: down}, {request: GET /%[1]d, expect: 200}]}\n", i)
+		}
+		set := policies(b, file)
+		b.Run(fmt.Sprint(n, " policies"), func(b *testing.B) {
+			for b.Loop() {
+				wantPass(b, set, "t.yaml", tests)
 			}
 		})
 	}

@@ -2,7 +2,6 @@ package policytest
 
 import (
 	"cmp"
-	"io"
 	"net/http"
 	"net/netip"
 	"os"
@@ -13,6 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/honestlimit/ratelimit/internal/base/textfile"
 	"github.com/honestlimit/ratelimit/internal/base/yamlfile"
 	"github.com/honestlimit/ratelimit/internal/explain/describe"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
@@ -36,7 +36,7 @@ func Load(set *policy.Set, paths ...string) (tests []Test, err error) {
 			faults = append(faults, policy.Fault{File: path, Text: "is a directory: name its files, like tests/*.yaml"})
 			continue
 		}
-		content, err := readFile(path)
+		content, err := textfile.Read(path, yamlfile.MaxFileSize)
 		if err != nil {
 			faults = append(faults, policy.Fault{File: path, Text: "cannot be read: " + err.Error(), Err: err})
 			continue
@@ -50,23 +50,16 @@ func Load(set *policy.Set, paths ...string) (tests []Test, err error) {
 	return tests, nil
 }
 
-// readFile reads just enough of a file to tell that it is too large.
-func readFile(path string) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, yamlfile.MaxFileSize+1))
-}
-
 // Parse returns the tests of a file, or else its errors. The name is for messages.
 func Parse(set *policy.Set, name string, content []byte) (tests []Test, faults policy.Faults) {
 	if len(content) > yamlfile.MaxFileSize {
 		return nil, policy.Faults{{File: name, Text: "is larger than 8 MiB: split it, or use repeat"}}
 	}
 	r := &reader{Reader: yamlfile.Reader{File: name}, set: set}
-	malformed := yamlfile.Decode(name, content, func(root *yaml.Node) { tests = append(tests, r.document(root)...) })
+	malformed := yamlfile.CheckCharacters(name, content)
+	if malformed == nil {
+		malformed = yamlfile.Decode(name, content, func(root *yaml.Node) { tests = append(tests, r.document(root)...) })
+	}
 	if len(tests)+len(malformed)+r.Count() == 0 {
 		r.Fault(nil, "has no tests: begin it with tests:")
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 )
@@ -53,9 +55,9 @@ func runChecks(d *deployment) report.Results {
 	return results
 }
 
-// withPromotionFirst completes a remedy that says to start a server.
+// withPromotionFirst completes a remedy that says to start a server. The pods of the chart need no such step.
 func (d *deployment) withPromotionFirst(remedy string) string {
-	if !d.hasOnlyAReplica() {
+	if !d.hasOnlyAReplica() || slices.ContainsFunc(d.nodes, (*server).isInChart) {
 		return remedy
 	}
 	return "before you start any server, follow " + report.Docs +
@@ -151,26 +153,9 @@ func shortened(text string) string {
 	return strings.ToValidUTF8(text[:longest], "") + "..."
 }
 
-// count returns "1 server" or "2 servers".
-func count(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
-}
-
 // size rounds a number of bytes.
 func size(bytes int64) string {
-	switch {
-	case bytes >= 10<<30:
-		return fmt.Sprintf("%d GB", bytes>>30)
-	case bytes >= 1<<20:
-		return fmt.Sprintf("%d MB", bytes>>20)
-	case bytes >= 1<<10:
-		return fmt.Sprintf("%d kB", bytes>>10)
-	default:
-		return fmt.Sprintf("%d B", bytes)
-	}
+	return humanize.IBytes(uint64(max(bytes, 0)))
 }
 
 // short rounds a duration to two or three digits.

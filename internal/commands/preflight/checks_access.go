@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 )
@@ -230,7 +232,7 @@ var accessChecks = []check{
 				case n.script.load != "":
 					f.pass("another ACL user has loaded it, because the service's may not: %s", n.script.load)
 				default:
-					f.pass("loaded and run on %s", count(len(up(d.nodes)), "server"))
+					f.pass("loaded and run on %s", english.Plural(len(up(d.nodes)), "server", ""))
 				}
 			}
 		},

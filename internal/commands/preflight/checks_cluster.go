@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 )
 
@@ -55,7 +57,7 @@ var clusterChecks = []check{
 				f.warn("", "the nodes have %d different opinions on how many nodes there are", n)
 			}
 			if len(asked) > 0 {
-				f.pass("%s agree", count(len(asked), "node"))
+				f.pass("%s agree", english.Plural(len(asked), "node", ""))
 			}
 		},
 	},
@@ -67,7 +69,7 @@ var clusterChecks = []check{
 				if migrating := n.self().Migrating; len(migrating) > 0 {
 					slot, _, _ := strings.Cut(strings.TrimPrefix(migrating[0], "["), "-") // [93->-id] or [93-<-id]
 					f.warn(n.address, "%s migrating, such as %s: decisions on them may take two round trips",
-						count(len(migrating), "slot"), slot)
+						english.Plural(len(migrating), "slot", ""), slot)
 				}
 				f.pass("no slot is migrating")
 			}
@@ -127,12 +129,12 @@ var clusterChecks = []check{
 				}
 			}
 			if n := len(groups); n > 0 && n < 3 {
-				noFailover("%s: after the loss of one there is no majority, and no failover", count(n, "master"))
+				noFailover("%s: after the loss of one there is no majority, and no failover", english.Plural(n, "master", ""))
 			}
 			for _, machine := range slices.Sorted(maps.Keys(on)) {
 				switch lost := on[machine]; {
 				case machine == thisMachine:
-					f.warn("", "%s on this machine, which is fine for a trial only", count(lost, "master"))
+					f.warn("", "%s on this machine, which is fine for a trial only", english.Plural(lost, "master", ""))
 				case len(groups)-lost < len(groups)/2+1:
 					noFailover("the loss of machine %s takes %d of %d masters: without a majority there is no failover",
 						machine, lost, len(groups))
@@ -155,7 +157,7 @@ func checkClusterReplicas(d *deployment, f *findings) {
 		case healthy > 0:
 			f.pass("%s", found)
 		case unknown > 0:
-			f.skip(g.address, "not permitted: the health of "+count(unknown, "replica")+" is not known")
+			f.skip(g.address, "not permitted: the health of "+english.Plural(unknown, "replica", "")+" is not known")
 		case d.managed():
 			r := f.warn(g.address, "has no healthy replica that can take over, of %d", len(g.replicas))
 			r.Remedy = byProvider

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/honestlimit/ratelimit/internal/commands/report"
 	"github.com/honestlimit/ratelimit/internal/redis/redisconn"
 )
@@ -19,7 +21,7 @@ func checkElection(d *deployment, f *findings) {
 	all := len(slices.DeleteFunc(d.followers(), func(n *server) bool { return n.address == d.master }))
 	for _, s := range f.answered(d.sentinels, "SENTINEL REPLICAS") {
 		if known := len(s.replicas); known < all && len(s.master) > 0 {
-			r := f.warn(s.address, "knows %d of %s, and can promote only those", known, count(all, "replica"))
+			r := f.warn(s.address, "knows %d of %s, and can promote only those", known, english.Plural(all, "replica", ""))
 			r.Remedy = "wait 10 s, which is how often a Sentinel asks the master for its replicas. If that does not help, " +
 				"let the Sentinel's ACL user at the master send INFO"
 		}

@@ -310,7 +310,7 @@ var faults = []fault{
 	}, "replication-lag", report.Fail, "11s ago", nil},
 	{
 		"far behind", healthySentinel, func(d *deployment) { d.nodes[0].info["master_repl_offset"] = "9999999" },
-		"replication-lag", report.Warn, "9 MB behind", nil,
+		"replication-lag", report.Warn, "9.5 MiB behind", nil,
 	},
 	{"writes go on alone", healthySentinel, setConfig("min-replicas-to-write",
 		"0"), "min-replicas", report.Warn, "a second time", nil},
@@ -335,11 +335,11 @@ var faults = []fault{
 	{
 		"a replica with a short backlog",
 		healthySentinel, func(d *deployment) { d.nodes[1].info["repl_backlog_size"] = "1048576" },
-		"backlog", report.Warn, "needs 14 MB", nil,
+		"backlog", report.Warn, "needs 15 MiB", nil,
 	},
 	{"a replica with a small buffer", healthySentinel, func(d *deployment) {
 		d.nodes[1].config["client-output-buffer-limit"] = "slave 1048576 0 0"
-	}, "output-buffer", report.Warn, "1 MB behind", nil},
+	}, "output-buffer", report.Warn, "1.0 MiB behind", nil},
 	{
 		"replicas on the master's machine",
 		healthySentinel, func(d *deployment) { d.nodes[1].machine, d.nodes[2].machine = "10.0.0.1", "10.0.0.1" },
@@ -348,10 +348,10 @@ var faults = []fault{
 	{"a master that is announced as 127.0.0.1", healthySentinel, func(d *deployment) {
 		d.sentinels[1].replicas[0]["ip"] = "127.0.0.1"
 	}, "names", report.Fail, "127.0.0.1:6379", nil},
-	{"a short backlog", healthySentinel, setInfo("repl_backlog_size", "1048576"), "backlog", report.Warn, "needs 14 MB", nil},
+	{"a short backlog", healthySentinel, setInfo("repl_backlog_size", "1048576"), "backlog", report.Warn, "needs 15 MiB", nil},
 	{
 		"a backlog too short for what is written", healthySentinel, func(d *deployment) { d.nodes[0].written = 1 << 20 },
-		"backlog", report.Warn, "at 1 MB/s", nil,
+		"backlog", report.Warn, "at 1.0 MiB/s", nil,
 	},
 	{"a backlog too short for a guess", healthySentinel, func(d *deployment) {
 		d.cfg.Decisions = 0
@@ -359,16 +359,16 @@ var faults = []fault{
 	}, "backlog", report.Warn, "assuming 1000 decisions", nil},
 	{
 		"a small buffer", healthySentinel, setConfig("client-output-buffer-limit", "slave 1048576 0 0"),
-		"output-buffer", report.Warn, "1 MB behind", nil,
+		"output-buffer", report.Warn, "1.0 MiB behind", nil,
 	},
 	{
 		"a buffer smaller than the backlog", healthySentinel, setConfig("client-output-buffer-limit", "slave 50331648 0 0"),
-		"output-buffer", report.Warn, "although its backlog holds 64 MB", nil,
+		"output-buffer", report.Warn, "although its backlog holds 64 MiB", nil,
 	},
 	{
 		"a soft limit that is reached",
 		healthySentinel, setConfig("client-output-buffer-limit", "slave 134217728 1048576 60"),
-		"output-buffer", report.Warn, "writes 7 MB in that time", nil,
+		"output-buffer", report.Warn, "writes 7.4 MiB in that time", nil,
 	},
 	{"priority 0 everywhere", healthySentinel, func(d *deployment) {
 		everySentinel(d, func(w *server) { w.replicas[0]["slave-priority"], w.replicas[1]["slave-priority"] = "0", "0" })

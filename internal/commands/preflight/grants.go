@@ -19,11 +19,6 @@ const (
 	missing       // The command is disabled or renamed.
 )
 
-// String returns the name of the constant.
-func (g grant) String() string {
-	return [...]string{"unknown", "granted", "refused", "missing"}[g]
-}
-
 // attempt is a command, without its arguments, that an ACL user sends.
 type attempt struct{ user, command string }
 

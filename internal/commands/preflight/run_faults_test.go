@@ -144,14 +144,14 @@ var sentinelFaults = []fault{
 		"a short backlog", "redis-",
 		"config set repl-backlog-size 1mb", "config set repl-backlog-size 64mb",
 		status{"backlog": report.Warn},
-		"backlog", "1 MB lasts 8.1s", "repl-backlog-size",
+		"backlog", "1.0 MiB lasts 8.1s", "repl-backlog-size",
 	},
 	{
 		"a small buffer for replicas", "redis-",
 		"config set client-output-buffer-limit replica_1mb_1mb_10",
 		"config set client-output-buffer-limit replica_128mb_64mb_60",
 		status{"output-buffer": report.Warn},
-		"output-buffer", "1 MB behind", "client-output-buffer-limit",
+		"output-buffer", "1.0 MiB behind", "client-output-buffer-limit",
 	},
 	{
 		"no limit of memory", "redis-0",

@@ -123,7 +123,7 @@ func (s *namedSet) startSentinel(addr string, secrets *lab.Secrets, lines []stri
 		conf, bothLoopbacks, "port " + kit.Port(addr), "sentinel failover-timeout mymaster 10000\n",
 	}), "\n"))
 	p := kit.Start(t, lab.Command{Path: "redis-server", Args: []string{dir + "/sentinel.conf", "--sentinel"}})
-	kit.AwaitReady(t, p, lab.Listens(addr))
+	kit.AwaitReady(t, p, lab.Listens("tcp", addr))
 	client := redisconn.NewClient(redisconn.Target{Address: addr, Username: "operator", Password: redisconn.Secret(secrets.Operator)}, testTimeout)
 	t.Cleanup(func() { _ = client.Close() })
 	s.sentinels = append(s.sentinels, client)

@@ -461,7 +461,7 @@ func replicationStream(t *testing.T, set *lab.Sentinel, cfg preflight.Config) {
 		got := printed(t, run(t, cfg))
 		stop()
 		writing.Wait()
-		if !strings.Contains(got, "64 MB lasts") || strings.Contains(got, "assuming") {
+		if !strings.Contains(got, "64 MiB lasts") || strings.Contains(got, "assuming") {
 			t.Error(got)
 		}
 	})

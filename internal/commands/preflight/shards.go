@@ -27,7 +27,8 @@ func (s *survey) findsShards(ctx context.Context, service *session) bool {
 	charges := make([]limit.Charge, shardProbes)
 	for i := range charges {
 		charges[i] = limit.Charge{
-			Key: s.bucket + "{" + rand.Text() + "}", Cost: 1, Limits: []limit.Limit{limit.NewSlidingWindow(1, probeLife)},
+			Op: limit.Spend, Key: s.bucket + "{" + rand.Text() + "}", Cost: 1,
+			Limits: []limit.Limit{limit.NewSlidingWindow(1, probeLife)},
 		}
 	}
 	lacksScript := func(err error) bool { return strings.HasPrefix(errorReply(err), "NOSCRIPT") }

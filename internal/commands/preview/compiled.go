@@ -16,12 +16,12 @@ var explainedBy = map[string][]string{
 	"except":      {"Spec.Except"},
 	"per":         {"Spec.Keys", "Pattern", "Spec.Cost.Prices"},
 	"limit":       {"Limits", "Calendars", "Running", "Mirror", "Endpoint.LimitNames", "Spec.IsExemption"},
-	"block_for":   {"Block", "ContentType"},
+	"block_for":   {"Block", "Denial.ContentType"},
 	"max_delay":   {"Spec.MaxDelay"},
 	"replaces":    {"Replaces"},
 	"quota":       {"Quota"},
 	"quota_by":    {"QuotaBy"},
-	"before_auth": {"Spec.BeforeAuth", "Spec.SaysBeforeAuth"},
+	"before_auth": {"Spec.BeforeAuth"},
 	"shadow":      {"Shadow"},
 	"metadata":    {"Metadata"},
 	"cost":        {"Spec.Cost", "Spec.Alternatives.Cost"},
@@ -34,19 +34,21 @@ var explainedBy = map[string][]string{
 	"fail_mode":   {"Endpoint.FailMode"},
 
 	"policy_version":            {"Version"},
-	"response.body":             {"Body", "ContentType"},
-	"response content type":     {"ContentType"},
-	"response.status":           {"Denial.Status", "ContentType"},
-	"response.add_headers":      {"Denial.Headers", "ContentType"},
-	"response.jitter":           {"Denial.Jitter", "ContentType"},
-	"response.headers":          {"HidesNumbers", "ContentType"},
+	"response.body":             {"Denial.Body", "Denial.ContentType"},
+	"response content type":     {"Denial.ContentType"},
+	"response.status":           {"Denial.Status", "Denial.ContentType"},
+	"response.add_headers":      {"Denial.Headers", "Denial.ContentType"},
+	"response.jitter":           {"Denial.Jitter", "Denial.ContentType"},
+	"response.headers":          {"Denial.HidesNumbers", "Denial.ContentType"},
 	"fallback_rate_per_process": {"Endpoint.Fallback"},
 }
 
 var (
 	// meaningless parts tell where and how a policy is written, or are computed from other parts.
 	meaningless = []string{
-		"File", "Line", "id", "descriptor", "replaces", "notes", "usageNotes", "hasCounts", "bucket", "Route",
+		"File", "Line", "id", "descriptor", "replaces", "saysReplaces", "hasCounts", "bucket", "Route",
+		"mistakes", "warnings", "notes",
+		"Spec.SaysBeforeAuth", "Spec.Keys.SaysIfMissing",
 		// These can differ for one path in words, if a team's match has confined a span.
 		"Spec.Alternatives.Path.Text", "Spec.Alternatives.Path.span.segment.parameter",
 		"Spec.Alternatives.Path.writtenSpan",

@@ -16,6 +16,7 @@ import (
 type DomainChange struct {
 	Name    string       `json:"name"`
 	ShardBy *FieldChange `json:"shard_by,omitempty"`
+	Deny    *FieldChange `json:"deny,omitempty"`
 	// Overrides are counted by what they do: "limits", "admit" or "deny". Their values are identities.
 	Overrides map[string]Counts `json:"overrides,omitempty"`
 	// OverridePlaces tells where the counted overrides are. A removed one is in the old version.
@@ -42,6 +43,7 @@ func (r *Report) compareDomain(name string, old, next *policy.Domain) {
 	isOtherVersion := old != nil && next != nil && old.Version() != next.Version()
 	if isOtherVersion {
 		c.ShardBy = compareField("shard_by", old.ShardBy(), next.ShardBy())
+		c.Deny = compareField("deny", strings.Fields(string(old.DenyMode())), strings.Fields(string(next.DenyMode())))
 	}
 	hasSameLists := !slices.ContainsFunc(overrides, func(p policy.OverridePair) bool {
 		return (p.Old == nil || p.New == nil) && cmp.Or(p.Old, p.New).Policy == nil
@@ -52,7 +54,7 @@ func (r *Report) compareDomain(name string, old, next *policy.Domain) {
 	}
 	isListed := func(p PolicyChange) bool { return p.Domain == name || p.OldDomain == name }
 	switch {
-	case c.ShardBy != nil || len(c.Overrides) > 0 || len(c.Teams) > 0:
+	case c.ShardBy != nil || c.Deny != nil || len(c.Overrides) > 0 || len(c.Teams) > 0:
 		r.Domains = append(r.Domains, c)
 	case isOtherVersion && len(r.invalidTeams) == 0 && !slices.ContainsFunc(r.Policies, isListed):
 		r.note("domain %s gets a new version, probably only for another order or spelling", name)

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/commands/generate"
 	"github.com/honestlimit/ratelimit/internal/commands/report"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -65,7 +65,7 @@ func (r *Report) addOrder(name string, old, next *policy.Domain, running Proxies
 		return
 	}
 	proxy, hasGaps := generate.Manifest(next, running.Send), false
-	for _, p := range proxies.Matched(old) {
+	for _, p := range manifest.Matched(old) {
 		if gaps := proxy.Gaps(p); len(gaps) > 0 && isEnforced(p) {
 			hasGaps = true
 			r.note("the old %s needs the old filters: a new proxy %s", p.Endpoint.ID, strings.Join(gaps, ", and "))
@@ -106,7 +106,7 @@ func (r *Report) splitMoves(pairs []pair) {
 	}
 }
 
-func hasFilters(d *policy.Domain) bool { return d != nil && len(proxies.Matched(d)) > 0 }
+func hasFilters(d *policy.Domain) bool { return d != nil && len(manifest.Matched(d)) > 0 }
 
 func isEnforced(p *policy.Policy) bool { return !p.Shadow }
 
@@ -140,7 +140,7 @@ func safeOrder(old, next *policy.Domain, send generate.Send) Order {
 func orderByGaps(old, next *policy.Domain, send generate.Send, isIncluded func(*policy.Policy) bool) Order {
 	hasGap := func(ofProxy, ofService *policy.Domain) bool {
 		proxy := generate.Manifest(ofProxy, send)
-		return slices.ContainsFunc(proxies.Matched(ofService), func(p *policy.Policy) bool {
+		return slices.ContainsFunc(manifest.Matched(ofService), func(p *policy.Policy) bool {
 			return isIncluded(p) && len(proxy.Gaps(p)) > 0
 		})
 	}
@@ -158,7 +158,7 @@ func orderByGaps(old, next *policy.Domain, send generate.Send, isIncluded func(*
 
 // compareProxies judges a proxy that was generated for the old version, as the service will.
 func (r *Report) compareProxies(old, next *policy.Domain, running Proxies) {
-	rules, warn := proxies.Matched(next), r.warn
+	rules, warn := manifest.Matched(next), r.warn
 	if running.AreRegenerated {
 		warn = func(_ *policy.Policy, format string, args ...any) { r.note(format, args...) }
 	}
@@ -194,7 +194,7 @@ func (r *Report) compareProxies(old, next *policy.Domain, running Proxies) {
 	}
 	if r.addsDenylist(next.Name()) && generate.Manifest(next, generate.SendMatching).MissesDenylists(next, time.Now()) {
 		r.note("in sidecars and other proxies with --send matching, a denylist of domain %s holds only for requests "+
-			"that some policy covers: %s", next.Name(), proxies.SendAll)
+			"that some policy covers: %s", next.Name(), manifest.SendAll)
 	}
 }
 

@@ -75,7 +75,7 @@ func TestAgainst_HasNoOrderWithoutAChangeOrWithoutGeneratedFilters(t *testing.T)
 
 // A warning would fail pipelines that pass today.
 func TestAgainst_OnlyNotesThatARemovalNeedsTheServiceFirst(t *testing.T) {
-	next, err := policy.Load(write(t, shop))
+	next, err := policy.Load(policy.Own, write(t, shop))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -95,7 +95,7 @@ func (v version) load(t *testing.T, dir string) *policy.Set {
 			t.Fatal(err)
 		}
 	}
-	set, err := policy.Load(dir)
+	set, err := policy.Load(policy.Own, dir)
 	if err != nil {
 		t.Fatalf("%v: %v", v, err)
 	}
@@ -205,7 +205,11 @@ func TestAgainst_NamesEveryEditThatChangesAnAnswer(t *testing.T) {
 			}
 		}
 		if _, isLost := observe(t, requests, oldSet, nextSet, keepsNumbers); isLost {
-			if losses++; !strings.Contains(r.Warnings.Error(), "usage is reset") {
+			said := r.Warnings.Error()
+			if next["version"] > old["version"] { // That confirms the reset, which is then a note.
+				said += text
+			}
+			if losses++; !strings.Contains(said, "usage is reset") {
 				t.Fatalf("usage is lost from\n%v to\n%v, but the preview is\n%s", old, next, text)
 			}
 		}

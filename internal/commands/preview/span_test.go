@@ -23,7 +23,7 @@ func ofTeam(t *testing.T, path string) *policy.Policy {
 	if err := os.WriteFile(dir+"/blue/a.yaml", []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	set, err := policy.Load(dir)
+	set, err := policy.Load(policy.Own, dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -52,8 +52,10 @@ func (c *PolicyChange) String() string {
 
 func (c *DomainChange) String() string {
 	text := "domain " + c.Name + "\n"
-	if c.ShardBy != nil {
-		text += c.ShardBy.String()
+	for _, f := range [...]*FieldChange{c.ShardBy, c.Deny} {
+		if f != nil {
+			text += f.String()
+		}
 	}
 	for _, kind := range overrideKinds {
 		if n, ok := c.Overrides[kind.key]; ok {

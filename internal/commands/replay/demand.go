@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -81,7 +80,7 @@ func (d *demand) bucketOf(op *failure.Operation) *bucket {
 }
 
 func (b *bucket) charge(c *limit.Charge, now int64) {
-	isRequest := c.Operation() == limit.Spend || c.Operation() == limit.Acquire
+	isRequest := c.Op == limit.Spend || c.Op == limit.Acquire
 	for i := range c.Limits {
 		l, asked, level := largest(b.policy.Limits[i]), c.Demand(i), &b.limits[i]
 		level.state = l.Advance(level.state, now)
@@ -89,8 +88,8 @@ func (b *bucket) charge(c *limit.Charge, now int64) {
 			used := l.Tokens() - l.Report(level.state, now, 0).Remaining
 			level.peak = max(level.peak, used+asked.Need)
 		}
-		if asked.Amount < 0 && charging.IsTimedRefund(c) {
-			level.state = charging.TimedRefund(l, level.state, now, -asked.Amount, c.ChargedAt)
+		if asked.Amount < 0 && c.IsTimedRefund() {
+			level.state = l.TimedRefund(level.state, now, -asked.Amount, c.ChargedAt)
 		} else {
 			level.state = l.Charge(level.state, now, asked.Amount)
 		}

@@ -86,6 +86,8 @@ type describer struct {
 	gaps      map[*accesslog.Format]*gaps
 	// missing has what each policy has lacked for some request, by endpoint id.
 	missing map[string][]string
+	// mayCover has the policies that were skipped for a request which they may cover.
+	mayCover map[string]bool
 }
 
 // gaps are what the policies lack in the lines of one format.
@@ -95,6 +97,8 @@ type gaps struct {
 	// partly has the alternatives that cannot be tested, without their conditions, of policies that also have others.
 	// Such a policy is skipped only for their requests. It is nil if there are none.
 	partly *match.Index
+	// reach has the testable part of each policy. It is nil if none is ever skipped.
+	reach *match.Index
 }
 
 // column is an attribute, and where accesslog.Request.Values has it.
@@ -108,7 +112,7 @@ type column struct {
 
 func newDescriber(domain *policy.Domain, names []string) *describer {
 	d := &describer{domain: domain, gaps: map[*accesslog.Format]*gaps{}, missing: map[string][]string{}}
-	d.preflight = slices.Index(names, preflightField)
+	d.preflight, d.mayCover = slices.Index(names, preflightField), map[string]bool{}
 	for _, a := range attributesOf(domain) {
 		name := nameInLog(a)
 		c := column{Attribute: a, key: a.Key(), index: slices.Index(names, name)}
@@ -137,13 +141,18 @@ func (d *describer) skipped(r *match.Request, format *accesslog.Format) map[stri
 		g = d.findGaps(format)
 		d.gaps[format] = g
 	}
-	untested, _ := g.partly.Match(r) // The evaluator meets the same error.
-	if len(untested) == 0 {
-		return g.always
+	skipped := g.always
+	if untested, _ := g.partly.Match(r); len(untested) > 0 { // The evaluator meets the same error.
+		skipped = maps.Clone(g.always)
+		for _, m := range untested {
+			d.skip(skipped, d.domain.Policy(m.ID), g.lacking[m.ID])
+		}
 	}
-	skipped := maps.Clone(g.always)
-	for _, m := range untested {
-		d.skip(skipped, d.domain.Policy(m.ID), g.lacking[m.ID])
+	reached, _ := g.reach.Match(r)
+	for _, m := range reached {
+		if skipped[m.ID] {
+			d.mayCover[m.ID] = true
+		}
 	}
 	return skipped
 }
@@ -187,7 +196,32 @@ func (d *describer) findGaps(format *accesslog.Format) *gaps {
 	if partly != nil {
 		g.partly = match.NewIndex(partly, nil)
 	}
+	if partly != nil || len(g.always) > 0 {
+		var reach []*match.Spec
+		for _, p := range policiesWithMatch(d.domain) {
+			reach = append(reach, d.testable(p.Spec, format))
+		}
+		g.reach = match.NewIndex(reach, nil)
+	}
 	return g
+}
+
+// testable returns a spec for all requests that s may cover, which needs nothing that a format lacks.
+func (d *describer) testable(s *match.Spec, format *accesslog.Format) *match.Spec {
+	isUntestable := func(a match.Alternative) bool {
+		return len(d.lacking(&policy.Policy{}, &match.Spec{Alternatives: []match.Alternative{a}}, format)) > 0
+	}
+	t := &match.Spec{ID: s.ID, BeforeAuth: s.BeforeAuth, Except: slices.DeleteFunc(slices.Clone(s.Except), isUntestable)}
+	for _, a := range s.Alternatives {
+		a.Conditions = slices.DeleteFunc(slices.Clone(a.Conditions), func(c match.Condition) bool {
+			return isUntestable(match.Alternative{Conditions: []match.Condition{c}})
+		})
+		if isUntestable(match.Alternative{Hosts: a.Hosts}) {
+			a.Hosts = nil
+		}
+		t.Alternatives = append(t.Alternatives, a)
+	}
+	return t
 }
 
 // lacking returns the fields and attributes that a format lacks, and without which the result of a policy with this

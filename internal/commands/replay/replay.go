@@ -122,6 +122,7 @@ func (r *replay) report() *Report {
 	for i := range report.Policies {
 		p := &report.Policies[i]
 		p.Limits, p.Missing = limits[p.EndpointID], append([]string{}, missing[p.EndpointID]...)
+		p.MayCoverUnjudged = r.enforced.mayCover[p.EndpointID]
 		written := r.enforced.domain.Policy(p.EndpointID)
 		p.IsUnreached = p.Requests == 0 && written != nil && r.matched[written]
 		if written != nil && written.Spec == nil && p.Requests == 0 {

@@ -71,6 +71,8 @@ type Policy struct {
 	// Missing has what the policy needs and a log lacks: an accesslog field, an attribute as the plain form names it,
 	// Usage, or Descriptor. It is never nil. The numbers leave out the requests of such a log.
 	Missing []string `json:"missing"`
+	// MayCoverUnjudged is true if the policy may cover a request for which it lacks something.
+	MayCoverUnjudged bool `json:"-"`
 	// MostDenied has up to ten keys, the most denied first. It is never nil.
 	MostDenied []Key   `json:"most_denied"`
 	Limits     []Limit `json:"limits,omitempty"`

@@ -13,6 +13,7 @@ package yamledit
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -43,7 +44,7 @@ func Read(content []byte, isPart func(*yaml.Node) bool) (*Document, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Document{Root: node.Content[0], content: content, node: node, isPart: isPart, isJSON: envoyconf.IsJSON(content)}
+	d := &Document{Root: node.Content[0], content: content, node: node, isPart: isPart, isJSON: json.Valid(content)}
 	d.origins = map[*yaml.Node]position{}
 	envoyconf.Walk(d.Root, func(n *yaml.Node) { d.origins[n] = positionOf(n) })
 	return d, nil

@@ -21,7 +21,7 @@ type source struct {
 }
 
 func newSource(text string, isJSON bool) *source {
-	s := &source{text: text, isJSON: isJSON, lineStarts: []int{len(text) - len(strings.TrimPrefix(text, "\ufeff"))}}
+	s := &source{text: text, isJSON: isJSON, lineStarts: []int{0}}
 	for i := range len(text) {
 		if text[i] == '\n' {
 			s.lineStarts = append(s.lineStarts, i+1)

@@ -165,7 +165,7 @@ func randomFile(r *rand.Rand) (file string, hasOwnLines bool) {
 		text, _ := json.MarshalIndent(data, "", pick(step, "\t"))
 		file, hasOwnLines = string(text), false
 	}
-	return pick("", "\ufeff") + strings.ReplaceAll(file+pick("", "\n", "\n\n"), "\n", pick("\n", "\r\n")), hasOwnLines
+	return strings.ReplaceAll(file+pick("", "\n", "\n\n"), "\n", pick("\n", "\r\n")), hasOwnLines
 }
 
 func TestSplice_OnlyAddsLinesAndIsUndoneInEveryStyle(t *testing.T) {

@@ -1,7 +1,6 @@
 package evaluator
 
 import (
-	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,41 +17,36 @@ func TestBlockFor_StartsAtTheFirstDenialAndIsNotExtended(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, isEmbedded := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			store, _ := memstore.New(memstore.Config{})
-			replicas := []*Evaluator{newEvaluator(t, store), newEvaluator(t, store)}
-			if isEmbedded {
-				replicas[0] = embedded(replicas[0])
+	synctest.Test(t, func(t *testing.T) {
+		store, _ := memstore.New(memstore.Config{})
+		replicas := []*Evaluator{newEvaluator(t, store), newEvaluator(t, store)}
+		var e Evaluation
+		for i, step := range []struct {
+			after time.Duration
+			call  call
+			want  string
+		}{
+			{0, "user=a, other=a", "ALLOWED by other [1 0]"},
+			{0, "user=a, other=a", "RATE_LIMITED by other, retry in 1m0s [1 denied]"}, // Another policy starts no block.
+			{0, "user=a 3", "RATE_LIMITED (cost_above_max) by login [denied]"},
+			{0, "user=a", "ALLOWED by login [0]"},
+			{10 * time.Second, "user=a", "RATE_LIMITED by login, retry in 1h0m0s [denied]"},
+			{10 * time.Second, "user=a", "RATE_LIMITED by login, retry in 59m50s [denied]"},
+			{0, "user=b", "ALLOWED by login [1]"},
+			{30 * time.Minute, "user=a, other=a", "RATE_LIMITED by login, retry in 29m50s [denied 1]"},
+			{29*time.Minute + 50*time.Second, "user=a", "ALLOWED by login [1]"},
+			{0, "tried=a", "ALLOWED by tried [ok]"},
+			{0, "tried=a", "ALLOWED by tried, RATE_LIMITED by tried in shadow mode [ok]"},
+			{10 * time.Minute, "tried=a", "ALLOWED by tried, RATE_LIMITED by tried in shadow mode [ok]"},
+		} {
+			time.Sleep(step.after)
+			e.Reset()
+			err := replicas[i%2].EvaluateHits(t.Context(), set, "shop", step.call, &e)
+			if got := e.describe(); got != step.want || err != nil {
+				t.Errorf("step %d: %s, %v, want %s", i, got, err, step.want)
 			}
-			var e Evaluation
-			for i, step := range []struct {
-				after time.Duration
-				call  call
-				want  string
-			}{
-				{0, "user=a, other=a", "ALLOWED by other [1 0]"},
-				{0, "user=a, other=a", "RATE_LIMITED by other, retry in 1m0s [1 denied]"}, // Another policy starts no block.
-				{0, "user=a 3", "RATE_LIMITED (cost_above_max) by login [denied]"},
-				{0, "user=a", "ALLOWED by login [0]"},
-				{10 * time.Second, "user=a", "RATE_LIMITED by login, retry in 1h0m0s [denied]"},
-				{10 * time.Second, "user=a", "RATE_LIMITED by login, retry in 59m50s [denied]"},
-				{0, "user=b", "ALLOWED by login [1]"},
-				{30 * time.Minute, "user=a, other=a", "RATE_LIMITED by login, retry in 29m50s [denied 1]"},
-				{29*time.Minute + 50*time.Second, "user=a", "ALLOWED by login [1]"},
-				{0, "tried=a", "ALLOWED by tried [ok]"},
-				{0, "tried=a", "ALLOWED by tried, RATE_LIMITED by tried in shadow mode [ok]"},
-				{10 * time.Minute, "tried=a", "ALLOWED by tried, RATE_LIMITED by tried in shadow mode [ok]"},
-			} {
-				time.Sleep(step.after)
-				e.Reset()
-				err := replicas[i%2].EvaluateHits(t.Context(), set, "shop", step.call, &e)
-				if got := e.describe(); got != step.want || err != nil {
-					t.Errorf("%s: %s, %v, want %s", fmt.Sprint("step ", i, ", embedded ", isEmbedded), got, err, step.want)
-				}
-			}
-		})
-	}
+		}
+	})
 }
 
 // A fallback rate is shared by all keys, so its denial says nothing about the one that it hits.

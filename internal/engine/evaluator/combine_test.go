@@ -107,15 +107,3 @@ func TestResults_GiveTheseVerdicts(t *testing.T) {
 		})
 	}
 }
-
-// An embedder can put a Decider between the plan and the guard.
-func TestExportedCharges_GiveTheSameVerdicts(t *testing.T) {
-	for _, c := range []call{"rate=a", "rate=abuser", "pages=a 21", "probe=a", "chat=abuser 40, chat=abuser -900000002", "tried=a 6", "ocr=a -77"} {
-		ev := newEvaluator(t, answering(t, "3 3"))
-		direct, _ := evaluate(t, ev, c)
-		translated, _ := evaluate(t, embedded(ev), c)
-		if got, want := translated.describe(), direct.describe(); got != want {
-			t.Errorf("%s: %q, want %q", c, got, want)
-		}
-	}
-}

@@ -1,7 +1,6 @@
 package evaluator
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +20,7 @@ import (
 //	0 or 1                   after_response          request, or report if the call has a slot ID
 //	above 1                  after_response          report
 //	negative, a slot ID      any                     release
-//	negative, anything else  has concurrency slots   release, because version 0.1.1 gives out any number as a slot ID
+//	negative, anything else  has concurrency slots   release if the call has a slot ID, and otherwise none
 //	negative, anything else  has none                refund
 
 // Hits is a descriptor as Envoy sends it.
@@ -166,10 +165,10 @@ func (h *Hits) negativeIntent(r *Rule, ended slotID) Intent {
 		return Intent{kind: release, slot: ended.slot(), askedBy: h.slotID().askedBy()}
 	case !r.hasSlots():
 		return Refund(h.Addend)
-	case h.Addend == 0 || h.Addend > limit.MaxTokens: // No version of the service has issued such an ID.
-		return Intent{}
+	case ended.marksEndFor(r):
+		return Intent{kind: release, slot: ended.slot()}
 	default:
-		return Intent{kind: release, slot: cmp.Or(ended, slotID(h.Addend)).slot(), mayBeRefund: !ended.marksEndFor(r)}
+		return Intent{}
 	}
 }
 

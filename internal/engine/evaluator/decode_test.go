@@ -27,7 +27,8 @@ func TestHits_GiveTheseIntents(t *testing.T) {
 		"ocr=a -900000003":               {kind: release, slot: 900_000_003, askedBy: DryRun},
 		"ocr=a -900000000":               {kind: release, askedBy: Enforced},
 		"ocr=a -900000001":               {kind: release, askedBy: DryRun},
-		"ocr=a -12345":                   {kind: release, slot: 12345, mayBeRefund: true},
+		"ocr=a -12345":                   {},
+		"ocr=a -12345, ocr=a -900000003": {}, // Only a shadow policy has asked for this ID.
 		"ocr=a -12345, ocr=a -900000002": {kind: release, slot: 900_000_002},
 		"ocr=a -0":                       {},
 		"ocr=a -1000000001":              {},
@@ -55,7 +56,7 @@ func TestVerdict_HasTheSlotIDThatItsPoliciesNeed(t *testing.T) {
 			t.Errorf("%s: slot ID %d, holds a slot: %v, %v", c.call, e.SlotID, e.HoldsSlot, err)
 		}
 		for _, op := range e.plan.Operations {
-			if op.Operation() == limit.Acquire && op.Request != intent.slot {
+			if op.Op == limit.Acquire && op.Request != intent.slot {
 				t.Errorf("%s: slot %d is acquired, and %d would be released", c.call, op.Request, intent.slot)
 			}
 		}

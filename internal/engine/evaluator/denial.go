@@ -27,11 +27,7 @@ type Denial struct {
 }
 
 // Response returns that of the policy, with what its overrides change.
-func (r *Rule) Response() denial.Response {
-	response := r.Policy.Denial
-	response.Body, response.ContentType = r.Policy.Body, r.Policy.ContentType
-	return response.With(r.response)
-}
+func (r *Rule) Response() denial.Response { return r.Policy.Denial.With(r.response) }
 
 // describeDenial fills e.Denial from the policy that has denied the request, if one has.
 func (e *Evaluation) describeDenial() {

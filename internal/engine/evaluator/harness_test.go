@@ -95,7 +95,7 @@ func (f storeFunc) Submit(c *failure.Call) { f(c) }
 // fallback is a fallback limiter that allows everything but a cost of 7.
 type fallback struct{}
 
-func (fallback) Take(charges []limit.Charge) (time.Duration, int, bool) {
+func (fallback) Take(charges []failure.FallbackCharge) (time.Duration, int, bool) {
 	for i, c := range charges {
 		if c.Cost == 7 {
 			return time.Second, i, false
@@ -113,11 +113,6 @@ func newEvaluator(t testing.TB, store failure.Store) *Evaluator {
 	return &Evaluator{Executor: guard, Unmatched: func(string, bool, []policy.Entry) {}}
 }
 
-// embedded returns an evaluator that reaches the guard of ev by plain charges, as another rls.Decider would.
-func embedded(ev *Evaluator) *Evaluator {
-	return &Evaluator{Executor: failure.DecideFunc(ev.Executor.(*failure.Guard).Decide)}
-}
-
 // planOnly is an executor that allows everything.
 type planOnly struct{}
 
@@ -127,11 +122,11 @@ func (planOnly) Execute(context.Context, *failure.Plan) failure.Decision {
 
 // describeOperation writes an operation like "spend 5 pages of 100".
 func describeOperation(op *failure.Operation) string {
-	words := []string{op.Operation().String()}
+	words := []string{op.Op.String()}
 	switch {
 	case op.Fixed != failure.CauseNone:
 		words = []string{op.Fixed.String()}
-	case op.Operation() == limit.Release:
+	case op.Op == limit.Release:
 		words = append(words, fmt.Sprint(op.Request))
 	case !op.IsSlot():
 		words = append(words, fmt.Sprint(max(op.Cost, -op.Cost)))

@@ -27,8 +27,6 @@ type Intent struct {
 	// askedBy is DryRun for a release that Envoy sends only because a shadow policy has asked for it. It is 0 for an
 	// intent that no policy has asked for.
 	askedBy Mode
-	// mayBeRefund marks a release whose number is a slot ID only if version 0.1.1 has given it out.
-	mayBeRefund bool
 	// holder has given out the slot of a release. It is 0 if no receipt tells that.
 	holder receipt.Holder
 }

@@ -34,7 +34,7 @@ func TestCalls_GiveTheseOperations(t *testing.T) {
 		{"a slot and tokens", "chat=a 0", "acquire chat of 3, spend 0 chat of 1000"},
 		{"the end of that request", "chat=a 0, chat=a -900000002", "release 900000002 chat of 3, report 0 chat of 1000"},
 		{"the end of a request without a slot", "chat=a 40, chat=a -900000000", "report 40 chat of 1000"},
-		{"a slot ID of a62d1ed", "ocr=a -77", "release 77 ocr of 3 (unverified)"},
+		{"a number that is no slot ID", "ocr=a -77", ""},
 		{"a policy without slots ignores a release", "rate=a -900000002", ""},
 		{"two windows share their slots", "chat=a 0, chat=a 0 9/min", "acquire chat of 3, spend 0 chat of 1000, spend 0 chat of 9"},
 

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
@@ -45,7 +44,7 @@ func (s *ClusterStore) Submit(c *failure.Call) {
 		s.Next.Submit(c)
 		return
 	}
-	r := &request{store: s, call: c, flow: charging.Flow(c.Charges)}
+	r := &request{store: s, call: c, flow: limit.Flow(c.Charges)}
 	r.own = &part{}
 	r.own.Call = c.Part(slices.Clone(c.Charges), func(*failure.Call) { r.completed(r.own) })
 	for i, charge := range c.Charges {

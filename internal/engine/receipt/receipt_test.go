@@ -44,7 +44,40 @@ func TestParse_ReadsWhatStringWrites(t *testing.T) {
 	}
 }
 
-func TestParse_ReadsAReceiptOfTheLastRelease(t *testing.T) {
+// Each text is what that commit has written for the sample, with the usage that it knew.
+func TestParse_ReadsTheReceiptsOfEveryRelease(t *testing.T) {
+	whole := sample().Lines[0].Usage
+	other := match.Term{Attribute: whole.Plus[0].Attribute, Times: 300_000}
+	for _, c := range []struct {
+		commit, text string
+		usage        match.Usage
+	}{
+		{
+			"13bffd4", "AQRzaG9wgtKTrQOlAQRjaGF0AgFjEHJsOnYxOnthfTpjaGF0OjICBW1vbnRoAQAD0IYDAICA9fm3SwEADg1FdXJvcGUvQmVybGluBHJhdGUAAAIFAMCEPQAAAAAYcmw6djE6e2F9OmNoYXQ6MjpydW5uaW5nAQdydW5uaW5nAAAEAwDAhD0AAAAAF3Jlc3BvbnNlX21ldGFkYXRhLmEuYjpjBwKRA5MDABSAgOLE8qKZAw",
+			match.Usage{Attribute: whole.Attribute, Times: whole.Times, Statuses: whole.Statuses},
+		},
+		{
+			"5582e66", "AQRzaG9wgtKTrQPDAQRjaGF0AgFjEHJsOnYxOnthfTpjaGF0OjICBW1vbnRoAQAD0IYDAICA9fm3SwEADg1FdXJvcGUvQmVybGluBHJhdGUAAAIFAMCEPQAAAAAYcmw6djE6e2F9OmNoYXQ6MjpydW5uaW5nAQdydW5uaW5nAAAEAwDAhD0AAAAAF3Jlc3BvbnNlX21ldGFkYXRhLmEuYjpjBwKRA5MDABSAgOLE8qKZAwAAAgKuAgEVcmVzcG9uc2VfbWV0YWRhdGEuYTpkCQ",
+			whole,
+		},
+		{
+			"1e1f5bf7", "AQRzaG9wgtKTrQPiAQRjaGF0AgFjEHJsOnYxOnthfTpjaGF0OjICBW1vbnRoAQAD0IYDAICA9fm3SwEADg1FdXJvcGUvQmVybGluBHJhdGUAAAIFAMCEPQAAAAAYcmw6djE6e2F9OmNoYXQ6MjpydW5uaW5nAQdydW5uaW5nAAAEAwDAhD0AAAAAF3Jlc3BvbnNlX21ldGFkYXRhLmEuYjpjwI23AQAAFICA4sTyopkDAAAAARVyZXNwb25zZV9tZXRhZGF0YS5hOmQAwI23AeCnEgEBABhyZXNwb25zZV9tZXRhZGF0YS5hOmRvbmU",
+			match.Usage{
+				Attribute: whole.Attribute, Times: 3_000_000, Plus: []match.Term{other},
+				Included: []match.Inclusion{{Part: 1, Whole: 0}}, Final: match.ParseKey("response_metadata.a:done"),
+			},
+		},
+	} {
+		want := sample()
+		want.Lines[0].Usage = c.usage
+		got, err := receipt.Parse(c.text)
+		if diff := cmp.Diff(want, got); diff != "" || err != nil {
+			t.Errorf("%s: %v (-want +got):\n%s", c.commit, err, diff)
+		}
+	}
+}
+
+func TestParse_ReadsAStoredReceiptThatCountsStatuses(t *testing.T) {
 	r, err := receipt.Parse("AQFkAHEFbG9naW4BAgAmcmw6djE6ezVfT3VRTGJNZU5mbnNzeHA5TW5JYWd9OmxvZ2luOjEBBWxvZ2luAAACBQCAyM60DQAAAAAAABtyZXNwb25zZV9oZWFkZXIuZ3JwYy1zdGF0dXMAAZEDAAGOltHx0PCYAw")
 	if err != nil {
 		t.Fatal(err)

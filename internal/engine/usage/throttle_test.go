@@ -15,6 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/policy"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 // serialStore works on one call at a time, like Redis.
@@ -31,7 +32,7 @@ func (s *serialStore) Submit(c *failure.Call) {
 	defer s.mu.Unlock()
 	wait := max(time.Until(s.busyUntil), 0) + s.perCall
 	s.busyUntil = time.Now().Add(wait)
-	if c.Charges[0].Operation() == limit.Read {
+	if c.Charges[0].Op == limit.Read {
 		s.reading += s.perCall
 	}
 	time.AfterFunc(wait, c.Finish)
@@ -81,7 +82,7 @@ func runExport(t *testing.T, newThrottle func() *usage.Throttle) (result export)
 		}
 		for range 200 {
 			time.Sleep(20 * time.Millisecond)
-			if guard.Decide(ctx, []limit.Charge{rules[0].Tokens.Spend(1, 1, limit.IfAdmitted)}, make([]limit.Result, 1)).Cause != failure.CauseNone {
+			if d, _ := storetest.Execute(ctx, guard, rules[0].Tokens.Spend(1, 1, limit.IfAdmitted)); d.Cause != failure.CauseNone {
 				result.failedDecisions++
 			}
 		}

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -75,7 +74,7 @@ func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Rule) ([]De
 		for _, m := range matches {
 			for _, b := range m.Buckets() {
 				for i := range b.Limits {
-					reads = append(reads, charging.WithQueue(b.Read(i), m.Policy.MaxDelay(), true))
+					reads = append(reads, b.Read(i).WithQueue(m.Policy.MaxDelay(), true))
 				}
 			}
 			if block := m.Block(); block.Key != "" {
@@ -92,7 +91,7 @@ func (r Reader) Read(ctx context.Context, descriptors ...[]evaluator.Rule) ([]De
 		return nil, cause
 	}
 	for i := range reads {
-		results[i], _ = charging.QueueResult(&reads[i], results[i])
+		results[i], _ = reads[i].QueueResult(results[i])
 	}
 	all := make([]Descriptor, len(descriptors))
 	for i, matches := range descriptors {

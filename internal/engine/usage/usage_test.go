@@ -4,7 +4,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/internal/engine/usage"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -22,7 +21,7 @@ func TestRead_ShowsTheWholeQueueAsDebt(t *testing.T) {
 		store, err := memstore.New(memstore.Config{})
 		kit.Check(t, err)
 		rules := evaluator.Lookup(set.Domain("shop"), []policy.Entry{{Key: "endpoint_id", Value: "mail"}})
-		request := charging.WithQueue(rules[0].Buckets()[0].Spend(1, 1, limit.IfAdmitted), rules[0].Policy.MaxDelay(), true)
+		request := rules[0].Buckets()[0].Spend(1, 1, limit.IfAdmitted).WithQueue(rules[0].Policy.MaxDelay(), true)
 		for range 200 {
 			store.Decide([]limit.Charge{request}, make([]limit.Result, 1))
 		}

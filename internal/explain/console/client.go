@@ -3,7 +3,6 @@ package console
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -24,27 +23,18 @@ type keys struct {
 	isText bool
 }
 
-var (
-	// A word is in quotes as a whole, or after its key. Any other quote is part of the value, as in o'brien.
-	wordForm   = regexp.MustCompile(`([^\s='"]+=)?((?:'[^']*'|"[^"]*"|\\')+)(?:\s|$)|[^\s\pZ]+`)
-	quotedPart = regexp.MustCompile(`'([^']*)'|"([^"]*)"|\\(')`)
-)
-
 // splitWords splits a text at the spaces outside quotes, and removes those quotes.
 func splitWords(text string) (words []string) {
 	if !strings.ContainsAny(text, `'"`) { // The expression would take most of the time for a large file of names.
 		return strings.FieldsFunc(text, unicode.IsSpace)
 	}
-	for _, found := range wordForm.FindAllStringSubmatch(text, -1) {
-		word, key, quoted := found[0], found[1], found[2]
-		if quoted != "" {
-			word = key + quotedPart.ReplaceAllString(quoted, "$1$2$3")
-		}
-		words = append(words, word)
+	for _, w := range wordsOf(text) {
+		words = append(words, w.text)
 	}
 	return words
 }
 
+// parseKeys reads a line of the file of names.
 func parseKeys(text string) keys {
 	if !strings.Contains(text, "=") && strings.TrimSpace(text) != "" {
 		return keys{value: text}
@@ -203,8 +193,6 @@ func (k keys) listEntries(domain *policy.Domain) (listed, allowlisted []policy.E
 	return listed, allowlisted, lacking
 }
 
-const nameEachKey = "and name each key, as in client=192.0.2.9 account=ann"
-
 // askFor returns a sentence for each key. A dependency without a policy is that of a list.
 func askFor(lacking []dependency) (sentences []string) {
 	var order []string
@@ -224,8 +212,8 @@ func askFor(lacking []dependency) (sentences []string) {
 		if more := len(names) - listRows; more > 0 {
 			names = append(names[:listRows], fmt.Sprintf("%d more", more))
 		}
-		sentences = append(sentences, fmt.Sprintf("%s, because the key %s is missing. Add %[2]s=VALUE, %s",
-			strings.Join(names, ", "), key, nameEachKey))
+		sentences = append(sentences, fmt.Sprintf("%s, because the key %s is missing. Add %[2]s=VALUE",
+			strings.Join(names, ", "), key))
 	}
 	return sentences
 }

@@ -5,15 +5,19 @@
 //	overview.go  the first page, and that of a policy
 //	chart.go     their drawings
 //	format.go    numbers and times as text
-//	question.go  the form of a look-up
+//	question.go  the forms of a look-up (typed.go reads their fields)
 //	client.go    the descriptors that the keys of a client give
 //	trial.go     has the evaluator decide them, or a request, without charging
 //	lookup.go    the answer (recent.go adds earlier denials)
+//	verdict.go   its headline, also during an outage
 //	rows.go      each limit with its usage
-//	remedies.go  the text to copy that lets a client through
+//	remedies.go  the text to copy that lets a client through (policyfiles.go knows where it goes)
 //	names.go     the names of clients (namesfile.go reads them, and nameslist.go holds them)
 //	cache.go     spares the replicas
 //	host.go      which host names the pages are served for
+//
+// refresh.js updates a page with Idiomorph by Big Sky Software. The folder idiomorph has two unchanged files of its npm
+// package: the script and its licence.
 package console
 
 import (
@@ -54,8 +58,11 @@ type Config struct {
 	KeyPrefix string
 }
 
-//go:embed *.gohtml style.css refresh.js
+//go:embed *.gohtml style.css refresh.js lookup.js
 var files embed.FS
+
+//go:embed idiomorph/idiomorph.min.js
+var idiomorph template.JS
 
 var templates = sync.OnceValues(func() (*template.Template, error) {
 	return template.New("").Funcs(functions).ParseFS(files, "*")
@@ -81,6 +88,12 @@ func (p page) Clock(t time.Time) string {
 	return t.Format(time.TimeOnly) + " UTC"
 }
 
+// IsSilent tells whether no replica answers.
+func (p page) IsSilent() bool { return len(p.Members) > 0 && p.Counted == 0 }
+
+// IsWithoutRedis tells whether policies follow their fail mode.
+func (p page) IsWithoutRedis() bool { return p.Store.Severity == summary.Failure }
+
 type handler struct{ Config }
 
 // New returns the handler of Routes.
@@ -96,11 +109,19 @@ func New(cfg Config) http.Handler {
 func (h *handler) newPage(r *http.Request, q summary.Query) page {
 	return page{
 		Service: h.Read(r.Context(), q), Nonce: rand.Text(), Now: time.Now().UTC(), IsReplica: h.IsReplica,
-		HasNames: h.Names != nil, NamesWarning: func(r *top.Report) string { return h.Names.Warning(h.Policies(), r) },
+		HasNames: h.Names != nil, NamesWarning: h.namesWarning,
 	}
 }
 
-func render(w http.ResponseWriter, code int, name, nonce string, data any) {
+func (h *handler) namesWarning(r *top.Report) string {
+	set := h.Policies()
+	if h.Files.errors() != "" && len(set.Domains()) == 0 {
+		return "The console can show names as soon as the errors in the policy files are corrected."
+	}
+	return h.Names.Warning(set, r)
+}
+
+func render(w http.ResponseWriter, r *http.Request, code int, name, nonce string, data any) {
 	var out bytes.Buffer
 	t, err := templates()
 	if err == nil {
@@ -117,6 +138,9 @@ func render(w http.ResponseWriter, code int, name, nonce string, data any) {
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "same-origin") // With no-referrer, a browser hides the origin of the form.
 	h.Set("Cache-Control", "no-store")
+	if r.Method == http.MethodPost { // A browser goes back to the answer to a form only if it may keep that.
+		h.Set("Cache-Control", "private, no-cache")
+	}
 	w.WriteHeader(code)
 	_, _ = out.WriteTo(w) // A client that has hung up needs no answer.
 }

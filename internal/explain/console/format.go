@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/honestlimit/ratelimit/internal/observe/chart"
 	"github.com/honestlimit/ratelimit/internal/observe/problems"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
@@ -16,8 +18,8 @@ import (
 var functions = template.FuncMap{
 	"capital": chart.Capital, "number": number, "share": share, "percent": percent, "rate": rate, "join": strings.Join,
 	"docs": func() string { return summary.Docs }, "spark": spark, "tone": tone,
-	"forBothModes": problems.ForBothModes,
-	"short":        func(hash string) string { return fmt.Sprintf("%.8s", hash) },
+	"forBothModes": problems.ForBothModes, "idiomorph": func() template.JS { return idiomorph },
+	"short": func(hash string) string { return fmt.Sprintf("%.8s", hash) },
 	"mean": func(sum time.Duration, n int64) time.Duration {
 		return (sum / time.Duration(max(n, 1))).Round(time.Millisecond)
 	},
@@ -35,7 +37,7 @@ func tone(s summary.Severity) string {
 	}
 }
 
-func number(n int64) string { return chart.Grouped(int(max(n, 0))) }
+func number(n int64) string { return humanize.Comma(max(n, 0)) }
 
 func percent(n, total int64) float64 {
 	return math.Round(1000*float64(max(n, 0))/float64(max(total, n, 1))) / 10

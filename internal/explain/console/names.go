@@ -27,7 +27,7 @@ type Names struct {
 	mu       sync.Mutex
 	file     os.FileInfo // when it was last read
 	rejected error       // why that version cannot be used
-	content  []byte
+	text     string      // of the last valid version
 	clients  *nameList
 	set      *policy.Set
 	indexes  map[summary.Query]*bucketIndex // of set, for the policies that were asked for
@@ -97,15 +97,19 @@ func (n *Names) load() error {
 	if err != nil {
 		return err
 	}
-	if filestat.Unchanged(info, n.file) || n.content != nil && !info.Mode().IsRegular() {
+	if filestat.Unchanged(info, n.file) || n.file != nil && !info.Mode().IsRegular() {
 		return n.rejected
 	}
 	content, err := readNames(n.path, info.Size())
 	if err != nil && !errors.Is(err, errTooLarge) {
 		return err
 	}
+	var text string
 	if err == nil {
-		err = n.parse(content)
+		text, err = decodeNames(content)
+	}
+	if err == nil {
+		err = n.parse(text)
 	}
 	if n.file, n.rejected = info, nil; err != nil {
 		n.rejected = fmt.Errorf("%s: %w", n.path, err)
@@ -130,12 +134,12 @@ func readNames(path string, size int64) ([]byte, error) {
 	return content.Bytes(), err
 }
 
-func (n *Names) parse(content []byte) error {
-	clients, err := parseNames(content, strings.EqualFold(filepath.Ext(n.path), ".csv"), keyNames(n.set))
+func (n *Names) parse(text string) error {
+	clients, err := parseNames(text, strings.EqualFold(filepath.Ext(n.path), ".csv"), keyNames(n.set))
 	if err != nil {
 		return err
 	}
-	n.content, n.clients, n.indexes = content, clients, nil
+	n.text, n.clients, n.indexes = text, clients, nil
 	return nil
 }
 
@@ -155,7 +159,7 @@ func (n *Names) followLocked(set *policy.Set) {
 	}
 	hasOtherKeys := !maps.Equal(keyNames(n.set), keyNames(set))
 	if n.set, n.indexes = set, nil; hasOtherKeys {
-		_ = n.parse(n.content) // The policies have no part in its errors.
+		_ = n.parse(n.text) // After an error, the clients stay as they were.
 	}
 }
 
@@ -240,22 +244,11 @@ func (n *Names) labelled(label string) (Client, bool) {
 	return n.clients.labelled(label)
 }
 
-// isMixed reports whether text mixes key=value pairs with a bare value, a comma or a label.
-// Such a text would not match the buckets of any client.
-func (n *Names) isMixed(text string) bool {
-	words, given := splitWords(text), parseKeys(text)
-	if given.pairs == nil {
-		return len(words) > 1 && strings.Contains(text, "=")
-	}
-	for i, pair := range given.pairs {
-		c, isLabel := n.labelled(pair.Value)
-		hasValue := func(e policy.Entry) bool { return e.Value == pair.Value }
-		isOwnKey := c.text == pair.Value || slices.ContainsFunc(slices.Concat(c.keys.pairs, c.columns), hasValue)
-		if isLabel && !isOwnKey || i < len(words)-1 && strings.HasSuffix(pair.Value, ",") {
-			return true
-		}
-	}
-	return false
+// isOnlyLabel tells whether a text is the label of a client, and none of its keys.
+func (n *Names) isOnlyLabel(text string) bool {
+	c, isLabel := n.labelled(text)
+	hasValue := func(e policy.Entry) bool { return e.Value == text }
+	return isLabel && c.text != text && !slices.ContainsFunc(slices.Concat(c.keys.pairs, c.columns), hasValue)
 }
 
 // entriesOf returns a descriptor that p matches, and the entries in it whose values are the client's to choose.

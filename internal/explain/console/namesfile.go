@@ -10,16 +10,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
-	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
 
 // The file of names has a client in each line, and after a tab its label. Or it is a table, as a spreadsheet saves it.
-// A value can have commas itself, as CN=acme,O=shop does, so the lines of a table are also read as plain ones. That
-// does no harm, because a line counts only if its hash is that of a bucket.
+// A value can have commas itself, as CN=acme,O=shop does, so in a table without a header each whole line is a client
+// too. That does no harm, because a line counts only if its hash is that of a bucket.
 
 // labelHeadings are what a header can call the column of the labels.
 var labelHeadings = []string{
@@ -29,33 +27,33 @@ var labelHeadings = []string{
 // maxTitleRows is how many rows can stand above the header.
 const maxTitleRows = 5
 
-// parseNames reads the file. IsCSV is true if its name says that it is a table. IsKey has the keys of the
+// decodeNames returns the text of the file, with a line feed at the end of each line.
+func decodeNames(content []byte) (string, error) {
+	decoded, _, err := transform.Bytes(unicode.BOMOverride(unicode.UTF8.NewDecoder()), content)
+	if err != nil {
+		return "", err
+	}
+	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(decoded))
+	if at := strings.IndexAny(text, "\x00\ufffd"); at >= 0 { // The decoder writes U+FFFD for what it cannot read.
+		return "", fmt.Errorf("line %d has a character that is not UTF-8, as in a file in Windows-1252, or in UTF-16 "+
+			"without a byte order mark: save the file as CSV in UTF-8, or correct that line", 1+strings.Count(text[:at], "\n"))
+	}
+	return text, nil
+}
+
+// parseNames reads the text of the file. IsCSV is true if its name says that it is a table. IsKey has the keys of the
 // policies, in lower case.
-func parseNames(content []byte, isCSV bool, isKey map[string]bool) (*nameList, error) {
-	decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), content)
-	if err != nil || slices.Contains(decoded, 0) {
-		return nil, errors.New("this is no text in UTF-8, or in UTF-16 with a byte order mark: save it as CSV in UTF-8")
+func parseNames(text string, isCSV bool, isKey map[string]bool) (*nameList, error) {
+	clients := &nameList{records: make([]byte, 0, len(text))}
+	separator, isTable := separatorOf(text, isCSV)
+	if !isTable || separator == '\t' && !hasHeaderWithTabs(text, isKey) {
+		clients.addLines(text)
+		return clients, nil
 	}
-	text := strings.ReplaceAll(strings.ReplaceAll(string(decoded), "\r\n", "\n"), "\r", "\n")
-	isUTF16 := slices.Contains(content, 0)
-	separator, isTable := separatorOf(text, isCSV || isUTF16)
-	if !isTable {
-		return parseLines(text), nil
-	}
-	before := &nameList{}
-	if separator != '\t' { // Of two clients with the same bucket, the later one counts.
-		before = parseLines(text)
-	}
-	all, err := withTable(*before, text, separator, isKey)
-	hasColumns := separator != '\t' && strings.ContainsRune(text, separator)
-	switch {
-	case err != nil && (isCSV || isUTF16) && hasColumns:
+	if err := clients.addTable(text, separator, isKey); err != nil {
 		return nil, fmt.Errorf("%w: put the cell between quotes, and double each quote in it", err)
-	case err != nil:
-		return parseLines(text), nil
-	default:
-		return all, nil
 	}
+	return clients, nil
 }
 
 // dataLines yields the lines that are neither empty nor comments, without the spaces around them.
@@ -69,20 +67,19 @@ func dataLines(text string) iter.Seq[string] {
 	}
 }
 
-func parseLines(text string) *nameList {
-	clients := &nameList{records: make([]byte, 0, len(text))}
+func (l *nameList) addLines(text string) {
 	for line := range dataLines(text) {
-		given, label, hasTab := strings.Cut(line, "\t")
+		given, rest, hasTab := strings.Cut(line, "\t")
+		label, _, _ := strings.Cut(strings.TrimSpace(rest), "\t")
 		if hasTab && strings.Contains(given, "=") && parseKeys(line).pairs != nil { // Tabs separate its pairs.
-			given, label = line, ""
+			given, label = strings.ReplaceAll(line, "\t", " "), ""
 		}
 		given, label = strings.TrimSpace(given), unquote(strings.TrimSpace(label))
 		if value := unquote(given); value != given && value != "" { // The quotes can also be part of the value.
-			clients.add(value, label)
+			l.add(value, label)
 		}
-		clients.add(given, label)
+		l.add(given, label)
 	}
-	return clients
 }
 
 var quotedCell = regexp.MustCompile(`^"([^"]|"")*"$`)
@@ -95,9 +92,9 @@ func unquote(cell string) string {
 	return strings.ReplaceAll(cell[1:len(cell)-1], `""`, `"`)
 }
 
-// separatorOf returns the separator that most lines have outside quotes. Unless the text is known to come from a
-// spreadsheet, it is a table only if that holds for most lines, and a tab means plain lines.
-func separatorOf(text string, isOfSpreadsheet bool) (separator rune, isTable bool) {
+// separatorOf returns the separator that most lines have outside quotes. Unless the file is named as CSV, any tab
+// counts first, and commas or semicolons make a table only if most lines have them.
+func separatorOf(text string, isCSV bool) (separator rune, isTable bool) {
 	counts, total := map[rune]int{}, 0
 	for line := range dataLines(text) {
 		if total++; total == 1 && len(line) == len("sep=;") && strings.HasPrefix(line, "sep=") { // Excel reads this line.
@@ -109,14 +106,14 @@ func separatorOf(text string, isOfSpreadsheet bool) (separator rune, isTable boo
 			}
 		}
 	}
-	if counts['\t'] > 0 && (!isOfSpreadsheet || counts['\t'] >= max(counts[';'], counts[','])) {
-		return '\t', isOfSpreadsheet
-	}
 	separator = ','
-	if counts[';'] > 0 && counts[';'] >= counts[','] {
+	if counts[';'] >= counts[','] {
 		separator = ';'
 	}
-	return separator, isOfSpreadsheet || 2*counts[separator] > total
+	if counts['\t'] > 0 && (!isCSV || counts['\t'] >= counts[separator]) {
+		return '\t', true
+	}
+	return separator, isCSV && counts[separator] > 0 || 2*counts[separator] > total
 }
 
 func hasUnquoted(line string, separator rune) bool {
@@ -130,24 +127,43 @@ func hasUnquoted(line string, separator rune) bool {
 	return false
 }
 
-// withTable returns a list with the rows of a table added.
-func withTable(before nameList, text string, separator rune, isKey map[string]bool) (*nameList, error) {
-	if !utf8.ValidString(text) { // Excel saves plain CSV in the code page of Windows.
-		text, _ = charmap.Windows1252.NewDecoder().String(text) // It accepts every byte.
+// hasHeaderWithTabs tells a table with tabs from plain lines, whose labels can have any quotes.
+func hasHeaderWithTabs(text string, isKey map[string]bool) bool {
+	var rows [][]string
+	for line := range dataLines(text) {
+		cells := strings.Split(line, "\t")
+		for i, cell := range cells {
+			cells[i] = unquote(strings.TrimSpace(cell))
+		}
+		if rows = append(rows, cells); len(rows) > maxTitleRows {
+			break
+		}
 	}
-	before.records = slices.Grow(before.records, len(text))
-	read := func(hasLazyQuotes bool) (*nameList, error) {
-		r := csv.NewReader(strings.NewReader(text))
-		r.Comma, r.Comment, r.FieldsPerRecord, r.TrimLeadingSpace = separator, '#', -1, separator != '\t'
-		r.LazyQuotes = hasLazyQuotes
-		all := before
-		return &all, all.addTable(r, isKey)
+	header, _, _ := cutHeader(rows, isKey)
+	return header != nil
+}
+
+// addTable takes the value from the first column and the label from the second, unless a header names the labels.
+func (l *nameList) addTable(text string, separator rune, isKey map[string]bool) error {
+	const rowsAtOnce = 1024
+	r := csv.NewReader(strings.NewReader(text))
+	r.Comma, r.Comment, r.FieldsPerRecord, r.TrimLeadingSpace = separator, '#', -1, separator != '\t'
+	rows, err := readRows(r, rowsAtOnce)
+	header, labelAt, rows := cutHeader(rows, isKey)
+	for i, heading := range header {
+		if i != labelAt && heading != "" {
+			l.headings = append(l.headings, heading)
+		}
 	}
-	all, err := read(false)
-	if errors.Is(err, csv.ErrBareQuote) { // A quote within a cell, as in 12" pipe, is a part of it.
-		return read(true)
+	if header == nil { // They come first, because of two clients with the same bucket, the later one counts.
+		l.addLines(text)
 	}
-	return all, err
+	for ; len(rows) > 0; rows, err = readRows(r, rowsAtOnce) {
+		for _, row := range rows {
+			l.addRow(row, header, labelAt)
+		}
+	}
+	return err
 }
 
 // readRows returns up to so many rows that are not empty, without spaces around their cells.
@@ -167,24 +183,6 @@ func readRows(r *csv.Reader, most int) (rows [][]string, err error) {
 		}
 	}
 	return rows, nil
-}
-
-// addTable takes the value from the first column and the label from the second, unless a header names the labels.
-func (l *nameList) addTable(r *csv.Reader, isKey map[string]bool) error {
-	const rowsAtOnce = 1024
-	rows, err := readRows(r, rowsAtOnce)
-	header, labelAt, rows := cutHeader(rows, isKey)
-	for i, heading := range header {
-		if i != labelAt && heading != "" {
-			l.headings = append(l.headings, heading)
-		}
-	}
-	for ; len(rows) > 0; rows, err = readRows(r, rowsAtOnce) {
-		for _, row := range rows {
-			l.addRow(row, header, labelAt)
-		}
-	}
-	return err
 }
 
 func (l *nameList) addRow(row, header []string, labelAt int) {

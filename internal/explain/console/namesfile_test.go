@@ -59,10 +59,10 @@ func TestNames_ReadPlainLinesAndWhatSpreadsheetsSave(t *testing.T) {
 		{"a.csv", "t-1,Acme; Inc\nt-2,Globex\n", "t-1", "Acme; Inc"},
 		{"a.csv", "t-1\n12\" pipe\n", `12" pipe`, `12" pipe`},
 		{"a.csv", "\"t-2\nt-1\n", "t-1", "t-1"},
-		{"a.csv", "t-1,The \"Big\" Acme\n", "t-1", `The "Big" Acme`},
-		{"a.csv", "t-1\t\"Big\" Acme\nCN=a,O=b\nCN=c,O=d\n", "t-1", `"Big" Acme`},
 		{"a.csv", "sep=|\nt-1|Acme\n", "t-1", "Acme"},
-		{"a.csv", "t-1;M\xfcller\r\n", "t-1", "Müller"},
+		{"a.csv", "t-1;Müller\r\n", "t-1", "Müller"},
+		{"a.txt", "t-1\t\"Big\" Acme\t2020\nCN=a,O=b\nCN=c,O=d\n", "t-1", `"Big" Acme`},
+		{"a.txt", utf16(unicode.LittleEndian, "Customers\t\r\nname\tid\r\n\"Acme\r\nInc\"\tt-1\r\n"), "t-1", "Acme Inc"},
 		{"a.csv", "Customers,,\n,,\nName,ID,Since\nAcme,t-1,2020\n", "t-1", "Acme"},
 		{"a.csv", "plan,Tenant,customer_name\npro,t-1,Acme\n", "t-1", "Acme"},
 		{"a.csv", "tenant,plan,company\nt-1,pro,Acme\n", "t-1", "Acme"},
@@ -107,7 +107,10 @@ func TestNames_GiveTheColumnsOfAHeaderToALookup(t *testing.T) {
 func TestNames_RejectWhatTheyWouldMisread(t *testing.T) {
 	t.Parallel()
 	for content, want := range map[string]string{
-		"t-1,\"Acme\nsk-secret,Globex\n": "line 1", "t\x00-\x001\x00": "save it as CSV in UTF-8", "PK\x03\x04\x00": "save it as CSV",
+		"t-1,\"Acme\nsk-secret,Globex\n": "line 1", "t\x00-\x001\x00": "save the file as CSV in UTF-8", "PK\x03\x04\x00": "line 1 has a character that is not UTF-8",
+		"t-1;Acme\rsk-secret;M\xfcller\r": "line 2 has a character that is not UTF-8, as in a file in Windows-1252",
+		"\ufeffsk-secret;M\xfcller\n":     "line 1 has a character that is not UTF-8",
+		"t-1,The \"Big\" Acme\n":          "put the cell between quotes",
 	} {
 		if _, err := openNames(t, "a.csv", content); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: got %v, want an error with %q", content, err, want)
@@ -164,7 +167,7 @@ func TestNames_FindEachOfManyRowsAndNoOther(t *testing.T) {
 	for i := range 3000 {
 		content += fmt.Sprintf("Company %d,t-%[1]d\n", i)
 	}
-	names, err := openNames(t, "a.csv", content+"The \"Last\",t-0\n")
+	names, err := openNames(t, "a.csv", content+`"The ""Last""",t-0`)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,8 +1,10 @@
 package console
 
 import (
+	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -13,7 +15,7 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
-// question is the form of a look-up. It has a client, a request or a descriptor, with one entry or header in each line.
+// question has the fields of the three forms of a look-up: for a client, a request and a descriptor.
 type question struct {
 	Domain, Client, Descriptor                                      string
 	Request, Headers, ClientAddress, Claims, Metadata, MTLSIdentity string
@@ -21,66 +23,50 @@ type question struct {
 
 func newQuestion(form url.Values) question {
 	field := func(name string) string { return strings.TrimSpace(form.Get(name)) }
-	q := question{
+	return question{
 		Domain: form.Get("domain"), Descriptor: field("descriptor"), Request: field("request"), Headers: field("headers"),
 		ClientAddress: field("client_address"), Claims: field("claims"), Metadata: field("metadata"),
 		MTLSIdentity: field("mtls_identity"), Client: field("client"),
 	}
-	if first, headers, _ := strings.Cut(q.Descriptor, "\n"); q.Request == "" && lookup.IsRequest(strings.Fields(first)) {
-		q.Request, q.Headers, q.Descriptor = strings.TrimSpace(first), headers, ""
-	}
-	return q
 }
 
-// explain answers as the command explain does.
-func (q *question) explain(domain *policy.Domain) string {
-	e, err := q.explanation(domain)
-	switch {
-	case err != nil:
-		return err.Error()
-	case e.IsMatched():
-		return e.String() + e.UncheckedLines()
-	default:
-		return fmt.Sprintf("%v\n\n%v%s", lookup.UnmatchedError(domain, q.Request != ""), e, e.UncheckedLines())
-	}
+// IsOfRequest tells whether any field of a request is filled in.
+func (q question) IsOfRequest() bool {
+	return q.Request+q.Headers+q.ClientAddress+q.Claims+q.Metadata+q.MTLSIdentity != ""
 }
 
-func (q *question) explanation(domain *policy.Domain) (*describe.Explanation, error) {
-	if q.Request == "" {
-		descriptor, err := describe.ParseDescriptor(lines(q.Descriptor))
-		if err != nil {
-			return nil, err
+// forms counts those that are filled in. A browser sends only one.
+func (q question) forms() (filled int) {
+	for _, isFilled := range []bool{q.Client != "", q.IsOfRequest(), q.Descriptor != ""} {
+		if isFilled {
+			filled++
 		}
-		return lookup.ExplainDescriptor(domain, descriptor), nil
 	}
-	request, err := q.request()
-	if err != nil {
-		return nil, err
-	}
-	return lookup.Explain(domain, request)
+	return filled
 }
 
 // inquiry returns the call that the request or the descriptor stands for.
-func (q *question) inquiry(domain *policy.Domain) (inquiry, error) {
-	if q.Request == "" {
-		entries, err := describe.ParseDescriptor(lines(q.Descriptor))
-		return descriptorInquiry(domain, entries), err
+func (q question) inquiry(domain *policy.Domain) (inquiry, error) {
+	if q.Descriptor != "" {
+		entries, err := readPairs("Descriptor", q.Descriptor, "tenant=acme")
+		if err != nil {
+			return inquiry{}, err
+		}
+		return descriptorInquiry(domain, entries), nil
 	}
 	request, err := q.request()
 	if err != nil {
 		return inquiry{}, err
 	}
-	in := inquiry{calls: []call{{request: request}}}
-	for _, sentence := range lookup.UncheckedFor(domain, request) {
-		what, _, _ := strings.Cut(sentence, ". If the client has one") // The rest names a flag.
-		in.unchecked = append(in.unchecked, what+". Add it if the client has one")
-	}
-	return in, nil
+	return requestInquiry(domain, request), nil
 }
 
 // descriptorInquiry accepts the entries as ratelimit bucket does: in any order, and with a range for an address.
 func descriptorInquiry(domain *policy.Domain, entries []policy.Entry) inquiry {
-	in := inquiry{unchecked: lookup.UncheckedBeside(domain, entries)}
+	in := inquiry{
+		unchecked:   lookup.UncheckedBeside(domain, entries),
+		explanation: explain(domain, lookup.ExplainDescriptor(domain, entries), false),
+	}
 	// After an error, the entries are tried as they are. The explanation says what is wrong with them.
 	covered, _ := lookup.Keys(domain, evaluator.Descriptor{Entries: entries}, lookup.Options{AcceptUnlimited: true})
 	for i, c := range covered {
@@ -94,34 +80,68 @@ func descriptorInquiry(domain *policy.Domain, entries []policy.Entry) inquiry {
 	return in
 }
 
-func (q *question) request() (*match.Description, error) {
-	method, target, hasMethod := strings.Cut(q.Request, " ")
-	if !hasMethod {
-		method, target = "GET", q.Request
+func requestInquiry(domain *policy.Domain, request *match.Description) inquiry {
+	in := inquiry{calls: []call{{request: request}}}
+	for _, gap := range lookup.Gaps(domain, request) {
+		in.unchecked = append(in.unchecked,
+			fmt.Sprintf("%v. If the client has one, add it to %q", gap, labelOfSource(gap.Attribute.Source)))
 	}
+	e, err := lookup.Explain(domain, request)
+	if err != nil {
+		in.explanation = err.Error()
+		return in
+	}
+	if in.explanation = explain(domain, e, true); slices.Contains(e.Unchecked, lookup.UncheckedAuthentication) {
+		in.unchecked = append(in.unchecked, lookup.UncheckedAuthentication)
+	}
+	return in
+}
+
+// explain answers as the command explain does.
+func explain(domain *policy.Domain, e *describe.Explanation, isRequest bool) string {
+	if e.IsMatched() {
+		return e.String()
+	}
+	return fmt.Sprintf("%v\n\n%v", lookup.UnmatchedError(domain, isRequest), e)
+}
+
+// labels has the fields of a request by the flags that the commands have for them.
+var labels = map[string]string{
+	lookup.MethodAndURL: "Method and URL", "--header": "Headers", "--claim": "JWT claims", "--metadata": "Metadata",
+	"--client-address": "Client address", "--mtls-identity": "mTLS identity",
+}
+
+func labelOfSource(s match.Source) string { return labels[lookup.FlagOf(s)] }
+
+// doubtfulHeader finds a header whose value is in quotes, or is followed by another header.
+var doubtfulHeader = regexp.MustCompile(`^[^:]+:\s*(["'].*["']$|.*\s\w+-[\w-]+:\s)`)
+
+func (q question) request() (*match.Description, error) {
 	fields := lookup.Fields{
-		Header: lines(q.Headers), Claim: pairs(q.Claims), Metadata: pairs(q.Metadata),
-		ClientAddress: q.ClientAddress, MTLSIdentity: q.MTLSIdentity,
+		Header: lines(q.Headers), ClientAddress: readValue(q.ClientAddress), MTLSIdentity: readValue(q.MTLSIdentity),
 	}
-	return fields.Describe(method, strings.TrimSpace(target))
+	var claimErr, metadataErr error
+	fields.Claim, claimErr = readNamed("JWT claims", q.Claims, `org=acme or roles=["admin", "staff"]`)
+	fields.Metadata, metadataErr = readNamed("Metadata", q.Metadata, "namespace:key=value")
+	request, err := fields.DescribeLine(q.Request)
+	if wrong, ok := errors.AsType[*lookup.FieldError](err); ok {
+		err = fieldError(labels[wrong.Flag], "%s", wrong.Problem)
+	} else if i := slices.IndexFunc(fields.Header, doubtfulHeader.MatchString); i >= 0 {
+		err = fieldError("Headers", "%.80q must be one header, without quotes around its value. If the client does "+
+			"send that, leave the header out, or use ratelimit bucket", fields.Header[i])
+	}
+	return request, errors.Join(err, claimErr, metadataErr)
 }
 
-// lines returns the lines of a text that are not empty, without spaces at their ends.
-func lines(text string) (all []string) {
-	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line != "" {
-			all = append(all, line)
+// readNamed is readPairs for a field that has each name once.
+func readNamed(label, text, example string) (map[string]string, error) {
+	pairs, err := readPairs(label, text, example)
+	values := map[string]string{}
+	for _, e := range pairs {
+		if _, isRepeated := values[e.Key]; isRepeated {
+			return nil, fieldError(label, `%.80q is given twice. Write several values as a list, like ["a", "b"]`, e.Key)
 		}
+		values[e.Key] = e.Value
 	}
-	return all
-}
-
-// pairs reads lines like NAME=VALUE.
-func pairs(text string) map[string]string {
-	all := map[string]string{}
-	for _, line := range lines(text) {
-		name, value, _ := strings.Cut(line, "=")
-		all[name] = value
-	}
-	return all
+	return values, err
 }

@@ -27,9 +27,20 @@ type limitRow struct {
 	// Recent tells of the earlier denials by any limit of the policy. It is set in the last row, and shown below that.
 	Recent string
 
+	policy    *policy.Policy
 	key       string // of the rule
 	reason    string // is set if the row has no room for a request
 	wasDenied bool   // The denials of Recent concern the client.
+	counts    bool   // Its answer depends on usage.
+	isSkipped bool   // The policy does not apply, for lack of a key.
+	// allowsClient is true if the policy counts by the keys that are typed for a client, and has room.
+	allowsClient bool
+}
+
+func (r limitRow) needsRedis() bool { return r.counts && !r.IsShadow }
+
+func (r limitRow) failsWithoutRedis() bool {
+	return r.needsRedis() && r.policy.Endpoint.FailMode == limit.FailClosed
 }
 
 // showRows sets the rows, with the policies that deny first. Recent has the earlier denials by the keys of the rules.
@@ -62,8 +73,8 @@ func (p *lookupPage) showRows(domain *policy.Domain, f findings, recent map[stri
 	}
 	for _, d := range f.undecided[:min(len(f.undecided), maxCovered)] {
 		row := limitRow{
-			Domain: domain.Name(), Policy: d.policy.Endpoint.ID, IsFirst: true, IsShadow: d.policy.Shadow,
-			Limit: "Depends on " + d.key, Now: "Not known",
+			Domain: domain.Name(), Policy: d.policy.Endpoint.ID, IsFirst: true, Limit: "Depends on " + d.key,
+			IsShadow: d.policy.Shadow || f.decider.isShadow, Now: "Not known", policy: d.policy, counts: true,
 		}
 		for _, c := range f.unjudged {
 			if c.Policy == d.policy && !seen[c.Key()] && recent[c.Key()] != "" {
@@ -78,8 +89,9 @@ func (p *lookupPage) showRows(domain *policy.Domain, f findings, recent map[stri
 // rowsOf shows what a policy has said about the call. Used is nil if the usage is not known.
 func (t trial) rowsOf(domain *policy.Domain, c *evaluator.Coverage, used *usage.Policy, isShadow bool) []limitRow {
 	var rows []limitRow
-	if row, isFixed := t.fixedRow(c); isFixed {
-		rows = append(rows, row)
+	fixed, isFixed := t.fixedRow(c)
+	if isFixed {
+		rows = append(rows, fixed)
 	} else {
 		if used != nil && used.BlockedSeconds > 0 {
 			left := wait(time.Duration(used.BlockedSeconds) * time.Second)
@@ -97,6 +109,8 @@ func (t trial) rowsOf(domain *policy.Domain, c *evaluator.Coverage, used *usage.
 	for i := range rows {
 		r := &rows[i]
 		r.key, r.Policy, r.IsFirst, r.IsShadow = c.Key(), nameOf(c.Policy), i == 0, c.Policy.Shadow || isShadow
+		r.policy, r.counts, r.isSkipped = c.Policy, !isFixed, c.IsSkipped
+		r.allowsClient = t.isOfClient && t.passes() && t.isOwn(c) && !r.IsShadow && r.reason == ""
 		if c.Policy.Endpoint.ID != policy.OverrideID {
 			r.Domain = domain.Name()
 		}
@@ -197,7 +211,7 @@ func (r *limitRow) setShortage(op *failure.Operation, u usage.Limit, isBlocked b
 // overriddenBy names the last override that changes limit i of a bucket.
 func overriddenBy(domain *policy.Domain, c *evaluator.Coverage, b limit.Bucket, i int) (note string) {
 	limits := writtenLimits(c.Policy, b)
-	for _, o := range domain.Overrides(nil, c.Entries) {
+	for _, o := range domain.Overrides(time.Time{}, nil, c.Entries) {
 		if o.Policy != c.Policy {
 			continue
 		}

@@ -20,6 +20,8 @@ type inquiry struct {
 	unjudged [][]policy.Entry
 	// unchecked has sentences about what else the question leaves open.
 	unchecked []string
+	// explanation is what ratelimit explain prints. A client has none.
+	explanation string
 }
 
 // dependency is a policy, and a key that it needs.

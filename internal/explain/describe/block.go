@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -62,6 +63,8 @@ func lineBreak(text []rune, room int) (end, next int) {
 type block struct {
 	strings.Builder
 	rows []summary.Row
+	// hidden is taken out of each row.
+	hidden secrets
 }
 
 func (b *block) heading(format string, args ...any) {
@@ -70,6 +73,10 @@ func (b *block) heading(format string, args ...any) {
 
 // row writes each value on a line of its own. Without values, it writes nothing.
 func (b *block) row(label string, values ...string) {
+	values = slices.Clone(values)
+	for i, value := range values {
+		values[i] = b.hidden.hide(value)
+	}
 	if len(values) > 0 {
 		b.rows = append(b.rows, summary.Row{Label: label, Values: values})
 	}
@@ -81,10 +88,10 @@ func (b *block) row(label string, values ...string) {
 }
 
 // Block shows a policy as check does.
-func Block(p *policy.Policy) string { return blockOf(p).String() }
+func Block(p *policy.Policy) string { return blockOf(p, secrets{}).String() }
 
-func blockOf(p *policy.Policy) *block {
-	b := new(block)
+func blockOf(p *policy.Policy, hidden secrets) *block {
+	b := &block{hidden: hidden}
 	b.heading("%s", title(p))
 	if p.Spec == nil {
 		b.row("descriptor", p.Pattern.String())
@@ -179,7 +186,7 @@ func (b *block) limitRows(p *policy.Policy) {
 		b.row("shadow mode", "counts requests, but does not deny them")
 	}
 	b.responseRows(p)
-	if p.HidesNumbers {
+	if p.Denial.HidesNumbers {
 		b.row("headers", "no x-ratelimit-* headers")
 	}
 	if !p.Shadow && fixedAnswer(p) == "" {
@@ -193,8 +200,8 @@ func (b *block) responseRows(p *policy.Policy) {
 	if p.Denial.HasOwnStatus() {
 		b.row("status", fmt.Sprint(status, " ", http.StatusText(status)))
 	}
-	if p.Body != "" {
-		b.row(fmt.Sprint(status, " body"), fmt.Sprintf("%q (%s)", p.Body, p.ContentType))
+	if p.Denial.Body != "" {
+		b.row(fmt.Sprint(status, " body"), fmt.Sprintf("%q (%s)", p.Denial.Body, p.Denial.ContentType))
 	}
 	b.row(fmt.Sprint(status, " headers"), headerTexts(p)...)
 	b.row("jitter", jitterTexts(p)...)

@@ -166,9 +166,11 @@ func DetailsOf(p *policy.Policy) Details {
 }
 
 func responseOf(p *policy.Policy) responseDetails {
-	d := responseDetails{Status: p.Denial.Status, JitterSeconds: p.Denial.Jitter.Seconds(), HidesHeaders: p.HidesNumbers}
-	if p.Body != "" {
-		d.Body, d.ContentType = p.Body, p.ContentType
+	d := responseDetails{
+		Status: p.Denial.Status, JitterSeconds: p.Denial.Jitter.Seconds(), HidesHeaders: p.Denial.HidesNumbers,
+	}
+	if p.Denial.Body != "" {
+		d.Body, d.ContentType = p.Denial.Body, p.Denial.ContentType
 	}
 	for _, h := range p.Denial.Headers {
 		if d.AddHeaders == nil {

@@ -97,6 +97,8 @@ type Miss struct {
 	EndpointID string `json:"endpoint_id"`
 	Position
 	Reason string `json:"reason"`
+
+	policy *policy.Policy
 }
 
 // NewExplanation returns an explanation without matches and misses. The domain can be nil.
@@ -129,14 +131,6 @@ func (e *Explanation) HasBuckets() bool {
 	})
 }
 
-// UncheckedLines shows Unchecked, after an empty line.
-func (e *Explanation) UncheckedLines() (text string) {
-	for _, sentence := range e.Unchecked {
-		text += "\nnot checked: " + sentence
-	}
-	return text
-}
-
 // SetList notes the list that decides the whole request. It is nil if there is none.
 func (e *Explanation) SetList(o *policy.Override) {
 	if o == nil {
@@ -153,7 +147,8 @@ func (e *Explanation) SetList(o *policy.Override) {
 
 // AddMiss adds a policy that does not apply.
 func (e *Explanation) AddMiss(p *policy.Policy, reason string) {
-	e.Misses = append(e.Misses, Miss{EndpointID: p.Endpoint.ID, Position: Position{p.File, p.Line}, Reason: reason})
+	position := Position{p.File, p.Line}
+	e.Misses = append(e.Misses, Miss{EndpointID: p.Endpoint.ID, Position: position, Reason: reason, policy: p})
 }
 
 // AddMatches adds the policies and overrides that match a descriptor.
@@ -208,7 +203,6 @@ func overridden(rule *evaluator.Rule) *policy.Policy {
 func withResponse(rule *evaluator.Rule) *policy.Policy {
 	p := *rule.Policy
 	p.Denial = rule.Response()
-	p.Body, p.ContentType = p.Denial.Body, p.Denial.ContentType
 	return &p
 }
 
@@ -217,7 +211,7 @@ func overrideOf(o *policy.Override) Override {
 }
 
 func overridesOf(d *policy.Domain, rule *evaluator.Rule, descriptor []policy.Entry) (all []Override) {
-	for _, o := range d.Overrides(nil, descriptor) {
+	for _, o := range d.Overrides(time.Time{}, nil, descriptor) {
 		if o.Policy != nil && o.Policy != rule.Policy {
 			continue
 		}
@@ -230,11 +224,19 @@ func overridesOf(d *policy.Domain, rule *evaluator.Rule, descriptor []policy.Ent
 	return all
 }
 
-// String shows the explanation in blocks that fit Width.
-func (e *Explanation) String() string {
+// String shows the explanation in blocks that fit Width, without the secrets of the policies.
+func (e *Explanation) String() string { return e.blocks(secretsOf) }
+
+// WithSecrets is String for a reader who has the policy files.
+func (e *Explanation) WithSecrets() string {
+	return e.blocks(func(*policy.Policy) secrets { return secrets{} })
+}
+
+func (e *Explanation) blocks(hiddenOf func(*policy.Policy) secrets) string {
 	var blocks []string
 	for i := range e.Matches {
-		blocks = append(blocks, e.Matches[i].block(e.ShardBy))
+		m := &e.Matches[i]
+		blocks = append(blocks, m.block(e.ShardBy, hiddenOf(m.policy)))
 	}
 	if e.Always != "" || len(e.Overrides) > 0 {
 		var b block
@@ -249,7 +251,8 @@ func (e *Explanation) String() string {
 		var b block
 		b.heading("not applied")
 		for _, m := range e.Misses {
-			b.WriteString(wrapLine("  ", fmt.Sprintf("%s (%s:%d): %s", m.EndpointID, m.File, m.Line, m.Reason), "    ") + "\n")
+			reason := hiddenOf(m.policy).hide(m.Reason)
+			b.WriteString(wrapLine("  ", fmt.Sprintf("%s (%s:%d): %s", m.EndpointID, m.File, m.Line, reason), "    ") + "\n")
 		}
 		if e.OmittedMisses > 0 {
 			fmt.Fprintf(&b, "  and %d more\n", e.OmittedMisses)
@@ -263,8 +266,8 @@ func (m *Match) deniesAll() bool {
 	return !m.Shadow && slices.ContainsFunc(m.policy.Limits, func(l limit.Limit) bool { return l.Tokens() == 0 })
 }
 
-func (m *Match) block(shardBy []string) string {
-	var b block
+func (m *Match) block(shardBy []string, hidden secrets) string {
+	b := block{hidden: hidden}
 	b.heading("matches %s", title(m.policy))
 	b.matchRows(m.policy)
 	b.row("descriptor", cmp.Or(ShellWords(m.Derived), m.policy.Pattern.String()))

@@ -55,12 +55,12 @@ func Fields(p *policy.Policy) []Field {
 		fieldIf(p.Shadow, "shadow", true),
 		fieldIf(p.Quota, "quota", true),
 		fieldIf(p.Version > 1, "policy_version", p.Version),
-		fieldIf(p.Body != "", "response.body", strconv.Quote(p.Body)),
-		fieldIf(p.Body != "", "response content type", p.ContentType),
+		fieldIf(p.Denial.Body != "", "response.body", strconv.Quote(p.Denial.Body)),
+		fieldIf(p.Denial.Body != "", "response content type", p.Denial.ContentType),
 		fieldIf(p.Denial.HasOwnStatus(), "response.status", p.Denial.Status),
 		{"response.add_headers", headerTexts(p)},
 		fieldIf(p.Denial.Jitter > 0, "response.jitter", duration(p.Denial.Jitter.Microseconds())),
-		fieldIf(p.HidesNumbers, "response.headers", false),
+		fieldIf(p.Denial.HidesNumbers, "response.headers", false),
 		fieldIf(p.Metadata != nil, "metadata", metadataText(p.Metadata)),
 	}, countingFields(p)...)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"regexp"
 	"strings"
 
 	"github.com/honestlimit/ratelimit/internal/policy/match"
@@ -18,15 +19,64 @@ type Fields struct {
 	ClientAddress, MTLSIdentity string
 }
 
+// MethodAndURL stands for the flag in a FieldError that is about the arguments.
+const MethodAndURL = "the request"
+
+// FieldError says what is wrong with a field, which it names by the flag of the commands.
+type FieldError struct{ Flag, Problem string }
+
+func (e *FieldError) Error() string { return e.Flag + ": " + e.Problem }
+
+var (
+	// requestStart finds a method and a URL in one argument.
+	requestStart = regexp.MustCompile(`^[^\s=]+\s+[^\s=]*/`)
+	// methodForm allows only the usual methods in lower case, so that a command such as curl is none.
+	methodForm  = regexp.MustCompile(`^([A-Z][A-Z_-]*|(?i:get|head|post|put|patch|delete|options|connect|trace))$`)
+	urlForm     = regexp.MustCompile(`^(/|[\pL\pN\[][^"']*/)(.*[^"\p{Pf}])?$`)
+	versionForm = regexp.MustCompile(`^(?i)HTTP/[0-9.]+$`)
+	headerName  = regexp.MustCompile(`^\w[\w!#$%&*+.^|~-]*$`)
+)
+
 // IsRequest tells whether the arguments are a method and a URL instead of a descriptor.
 func IsRequest(args []string) bool {
-	return len(args) == 2 && !strings.Contains(args[0], "=") && strings.Contains(args[1], "/")
+	if len(args) == 1 {
+		return requestStart.MatchString(args[0])
+	}
+	return len(args) > 1 && !strings.Contains(args[0], "=") && strings.Contains(args[1], "/")
+}
+
+// DescribeLine is Describe for a line as a log has it, like "POST /ocr HTTP/1.1". The quotes, the method and the
+// version can be missing. Any other text is an error, because it would match no policy, and so seem to have no limit.
+func (f *Fields) DescribeLine(line string) (*match.Description, error) {
+	words := strings.Fields(unquoted(strings.TrimSpace(line)))
+	if last := len(words) - 1; last >= 0 && versionForm.MatchString(words[last]) {
+		words = words[:last]
+	}
+	if len(words) == 1 {
+		words = []string{http.MethodGet, words[0]}
+	}
+	switch {
+	case len(words) == 0:
+		return nil, &FieldError{MethodAndURL, "is missing. Give one like POST /ocr"}
+	case len(words) != 2 || !methodForm.MatchString(words[0]) || !urlForm.MatchString(unquoted(words[1])):
+		return nil, &FieldError{MethodAndURL, fmt.Sprintf("%.80q must be only a method and a URL, like POST /ocr or "+
+			"GET https://api.example.com/search?q=a%%20b. Give headers separately", line)}
+	default:
+		return f.Describe(words[0], unquoted(words[1]))
+	}
+}
+
+func unquoted(text string) string {
+	if last := len(text) - 1; last > 0 && text[0] == text[last] && (text[0] == '"' || text[0] == '\'') {
+		return text[1:last]
+	}
+	return text
 }
 
 // assumedOrigin completes a URL that is only a path.
 const assumedOrigin = "http://localhost"
 
-// Describe returns the request. Its errors name the flags of the commands.
+// Describe returns the request. An error is a *FieldError.
 func (f *Fields) Describe(method, url string) (*match.Description, error) {
 	isPath := strings.HasPrefix(url, "/")
 	if isPath {
@@ -35,7 +85,7 @@ func (f *Fields) Describe(method, url string) (*match.Description, error) {
 		url = "http://" + url
 	}
 	if _, err := netip.ParseAddr(f.ClientAddress); err != nil && f.ClientAddress != "" {
-		return nil, fmt.Errorf("--client-address: %q must be an IP address", f.ClientAddress)
+		return nil, &FieldError{"--client-address", fmt.Sprintf("%.80q must be an IP address", f.ClientAddress)}
 	}
 	request := &match.Description{
 		Method: strings.ToUpper(method), URL: url, Header: http.Header{}, Claims: f.claims(), Metadata: map[string]any{},
@@ -43,12 +93,15 @@ func (f *Fields) Describe(method, url string) (*match.Description, error) {
 	}
 	for _, text := range f.Header {
 		name, value, ok := strings.Cut(text, ":")
-		if !ok || name == "" {
-			return nil, fmt.Errorf("--header: %q must be of the form 'NAME: VALUE'", text)
+		if !ok || !headerName.MatchString(name) {
+			return nil, &FieldError{"--header", fmt.Sprintf("%.80q must be of the form 'NAME: VALUE'", text)}
 		}
 		request.Header.Add(name, value)
 	}
 	for name, text := range f.Metadata {
+		if !strings.Contains(name, ":") {
+			return nil, &FieldError{"--metadata", fmt.Sprintf("%.80q must be of the form NAMESPACE:KEY", name)}
+		}
 		request.Metadata[name] = listOrText(text)
 	}
 	return request, nil

@@ -107,7 +107,7 @@ func Explain(domain *policy.Domain, given *match.Description) (*describe.Explana
 		explanation.Unchecked = append(explanation.Unchecked, uncheckedUsage)
 	}
 	if x.List != nil && x.List.Always == policy.Deny && given.ClientAddress != "" {
-		explanation.Unchecked = append(explanation.Unchecked, uncheckedAuthentication)
+		explanation.Unchecked = append(explanation.Unchecked, UncheckedAuthentication)
 	}
 	return explanation, nil
 }

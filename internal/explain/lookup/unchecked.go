@@ -4,17 +4,36 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
 // A person describes a request in part, and the real one may have more. So a look-up says what it could not check.
 
-// UncheckedFor returns the lists and policies that depend on something which the description of a request leaves out.
+// Gap is something that the description of a request leaves out, and the lists and policies that depend on it.
+type Gap struct {
+	Attribute match.Attribute
+	users     []string
+}
+
+func (g Gap) String() string {
+	return fmt.Sprintf("the rules of %s that depend on the %v", enumerated(g.users), g.Attribute)
+}
+
+// UncheckedFor returns a sentence for each gap, with the flag that fills it.
 func UncheckedFor(domain *policy.Domain, request *match.Description) (sentences []string) {
+	for _, gap := range Gaps(domain, request) {
+		sentences = append(sentences, fmt.Sprintf("%v. If the client has one, %s", gap, howToGive(gap.Attribute)))
+	}
+	return sentences
+}
+
+// Gaps returns those of a request.
+func Gaps(domain *policy.Domain, request *match.Description) (gaps []Gap) {
 	var e evaluator.Evaluation
 	given := *request
 	if given.IsHostAssumed {
@@ -49,25 +68,25 @@ func UncheckedFor(domain *policy.Domain, request *match.Description) (sentences 
 		if e.Request.Host == "" && p.Spec.HasKey(match.Host) && p.Spec.Mismatch(&e.Request) == "" {
 			add(match.Attribute{Source: match.Host}, "policy "+p.Endpoint.ID)
 		}
-		hasLists := domain.SummarizeOverrides(p).HasAllowlist || domain.SummarizeOverrides(p).HasDenylist
+		overrides := domain.SummarizeOverrides(time.Time{}, p)
+		hasLists := overrides.HasAllowlist || overrides.HasDenylist
 		lacksAddress := request.ClientAddress == "" && p.Spec.HasKey(match.ClientAddress)
 		if hasLists && lacksAddress && p.Spec.Mismatch(&e.Request) == "" {
 			add(match.Attribute{Source: match.ClientAddress}, "allowlists and denylists")
 		}
 	}
 	for _, a := range attributes {
-		sentences = append(sentences, fmt.Sprintf("%s that depend on the %v. If the client has one, %s",
-			"the rules of "+enumerated(users[a]), a, howToGive(a)))
+		gaps = append(gaps, Gap{a, users[a]})
 	}
-	return sentences
+	return gaps
 }
 
 // UncheckedProxies returns what policies need of a proxy beyond what every generated one does.
 func UncheckedProxies(policies []*policy.Policy) (sentences []string) {
 	var ids, needs []string
 	for _, p := range policies {
-		if p.Spec != nil && len(proxies.Needs(p)) > 0 {
-			ids, needs = append(ids, p.Endpoint.ID), append(needs, proxies.Needs(p)...)
+		if p.Spec != nil && len(manifest.Needs(p)) > 0 {
+			ids, needs = append(ids, p.Endpoint.ID), append(needs, manifest.Needs(p)...)
 		}
 	}
 	if ids == nil {
@@ -78,8 +97,8 @@ func UncheckedProxies(policies []*policy.Policy) (sentences []string) {
 		enumerated(slices.Compact(ids)), strings.Join(slices.Compact(needs), "\n- "))}
 }
 
-// uncheckedAuthentication is for a request that is on a denylist.
-const uncheckedAuthentication = "whether the proxy authenticates. If it does, a denied client can go on guessing " +
+// UncheckedAuthentication is for a request that is on a denylist.
+const UncheckedAuthentication = "whether the proxy authenticates. If it does, a denied client can go on guessing " +
 	"keys, unless the proxy was generated with --deny-before-auth"
 
 func enumerated(texts []string) string {
@@ -90,22 +109,34 @@ func enumerated(texts []string) string {
 }
 
 func howToGive(a match.Attribute) string {
-	switch a.Source {
-	case match.ClientAddress:
-		return "add --client-address"
-	case match.Header:
+	switch flag := FlagOf(a.Source); {
+	case a.Source == match.Header:
 		return fmt.Sprintf("add -H '%s: VALUE'", a.Field)
-	case match.Cookie:
+	case a.Source == match.Cookie:
 		return fmt.Sprintf("add -H 'cookie: %s=VALUE'", a.Field)
+	case flag == MethodAndURL:
+		return "add it to the URL"
+	default:
+		return "add " + flag
+	}
+}
+
+// FlagOf returns the flag that gives a source its value, or MethodAndURL.
+func FlagOf(s match.Source) string {
+	switch s {
+	case match.ClientAddress:
+		return "--client-address"
+	case match.Header, match.Cookie:
+		return "--header"
 	case match.Claim, match.ClaimValues:
-		return "add --claim"
+		return "--claim"
 	case match.Metadata, match.MetadataValues:
-		return "add --metadata"
+		return "--metadata"
 	case match.MTLSIdentity:
-		return "add --mtls-identity"
+		return "--mtls-identity"
 	case match.Host, match.PathParam, match.Query, match.ResponseHeader, match.ResponseMetadata:
 	}
-	return "add it to the URL"
+	return MethodAndURL
 }
 
 // UncheckedBeside returns what else can deny the requests of a client, of which a descriptor names only some keys.

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/honestlimit/ratelimit/pkg/failure"
 )
 
@@ -74,7 +76,8 @@ var parts string
 //   - "legend" is only the legend of Decisions.
 func Parse(text string, funcs template.FuncMap) (*template.Template, error) {
 	t, err := template.New("page").Funcs(template.FuncMap{
-		"grouped": Grouped, "capital": Capital, "class": class, "draw": draw,
+		"grouped": func(n int) string { return humanize.Comma(int64(n)) },
+		"capital": Capital, "class": class, "draw": draw,
 	}).Funcs(funcs).Parse(parts)
 	if err == nil {
 		t, err = t.Parse(text)
@@ -83,15 +86,6 @@ func Parse(text string, funcs template.FuncMap) (*template.Template, error) {
 		return nil, fmt.Errorf("parse the page: %w", err)
 	}
 	return t, nil
-}
-
-// Grouped writes 1234567 as 1,234,567.
-func Grouped(n int) string {
-	s := fmt.Sprint(n)
-	for i := len(s) - 3; i > 0; i -= 3 {
-		s = s[:i] + "," + s[i:]
-	}
-	return s
 }
 
 // Capital begins a sentence.

@@ -70,7 +70,7 @@ func (f *findings) addCallers(s *Snapshot) {
 	}
 	f.addListed(summary.Problem{
 		Kind: "rejected_calls", Severity: summary.Warning, Title: "the HTTP API keeps rejecting calls", Details: c.Rejections,
-		Why:    "If an application sends them, its requests are not limited, or fail.",
+		Why:    "If an application sends them, it gets no decision: its requests fail, or it lets them pass.",
 		Remedy: "Check its token, its TLS and its calls. Each answer says what is wrong.", Page: problemsPage,
 	})
 	if c.Calls.Exceeds(1) {

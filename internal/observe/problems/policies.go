@@ -7,7 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/dustin/go-humanize"
+
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
@@ -51,19 +52,19 @@ func (s *Snapshot) rejectedDomain() (why string, isHarmful bool) {
 	if s.Policies == nil {
 		return "There is no valid version yet.", false // The problem no_policies tells the harm.
 	}
-	const allowed = "Domain %s has no policies: all its requests are allowed."
+	const harm = "Domain %s has no policies: " + proxies.WithoutDomain + "."
 	called, checked := s.unknownDomains()
 	for _, d := range s.Files.Domains {
 		switch {
 		case d.Version != "":
 		case slices.Contains(called, d.Name) || slices.Contains(checked, d.Name):
-			return fmt.Sprintf(allowed, d.Name), true
+			return fmt.Sprintf(harm, d.Name), true
 		case why == "":
 			why = fmt.Sprintf("Domain %s has no policies, and no caller or proxy has named it yet.", d.Name)
 		}
 	}
 	if why != "" && len(called) > 0 { // The name in the rejected file may be misspelt too.
-		return fmt.Sprintf(allowed, called[0]) + " The rejected files may be meant for it.", true
+		return fmt.Sprintf(harm, called[0]) + " The rejected files may be meant for it.", true
 	}
 	return why, false
 }
@@ -97,7 +98,7 @@ func (f *findings) addLosses(s *Snapshot) {
 	for _, e := range s.Evictions {
 		evictions.Remedy = cmp.Or(evictions.Remedy, e.Remedy)
 		evictions.Details = append(evictions.Details, fmt.Sprintf("%s in %s: %s buckets of the %s store, the last at %s UTC",
-			e.EndpointID, e.Domain, chart.Grouped(int(e.Buckets)), e.Store, e.Last.Format(time.DateTime)))
+			e.EndpointID, e.Domain, humanize.Comma(e.Buckets), e.Store, e.Last.Format(time.DateTime)))
 	}
 	f.addListed(evictions)
 	budgets := summary.Problem{
@@ -120,12 +121,29 @@ func (f *findings) addRemoved(s *Snapshot) {
 	}
 	removed := summary.Problem{
 		Kind: "removed_policies", Severity: summary.Warning, Title: "an edit has removed policies that were in use",
-		Why:    "They no longer limit their requests.",
 		Remedy: "If that was not intended, restore the files.", Page: problemsPage,
 	}
+	var lostDomains []string
+	hasOthers := false
 	for _, q := range s.Removal.Policies {
-		if s.Policies.Domain(q.Domain).Policy(q.Policy) == nil {
-			removed.Details = append(removed.Details, policyName(q))
+		domain := s.Policies.Domain(q.Domain)
+		if domain.Policy(q.Policy) != nil {
+			continue
+		}
+		removed.Details = append(removed.Details, policyName(q))
+		if domain != nil || s.IsShadow { // With --shadow, the requests of a lost domain pass too.
+			hasOthers = true
+		} else if !slices.Contains(lostDomains, q.Domain) {
+			lostDomains = append(lostDomains, q.Domain)
+		}
+	}
+	removed.Why = "They no longer limit their requests."
+	if lostDomains != nil {
+		removed.Why = fmt.Sprintf("The files no longer have the domain %s. For its requests, %s.",
+			strings.Join(lostDomains, " or "), proxies.WithoutDomain)
+		removed.Remedy = "If that was not intended, correct domain in the files, or restore them."
+		if hasOthers {
+			removed.Why += " The policies of other domains no longer limit their requests."
 		}
 	}
 	f.addListed(removed)

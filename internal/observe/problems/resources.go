@@ -5,7 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/observe/chart"
+	"github.com/dustin/go-humanize"
+
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 )
 
@@ -93,7 +94,7 @@ func memoryUsers(s *Snapshot) string {
 	var users []string
 	add := func(count int, what string) {
 		if count > 0 {
-			users = append(users, what+": "+chart.Grouped(count))
+			users = append(users, what+": "+humanize.Comma(int64(count)))
 		}
 	}
 	add(int(s.Resources.Files.Used), "connections and files")
@@ -114,7 +115,7 @@ func (f *findings) addOpenFiles(r Resources) {
 	}
 	if r.Files.Used > 0 {
 		p.Details = []string{fmt.Sprintf("%s files are open. The limit is %s, of which the gRPC port may use %s",
-			chart.Grouped(int(r.Files.Used)), chart.Grouped(r.MaxFiles), chart.Grouped(int(r.Files.Limit)))}
+			humanize.Comma(r.Files.Used), humanize.Comma(int64(r.MaxFiles)), humanize.Comma(r.Files.Limit))}
 	}
 	switch {
 	case !r.LastFull.IsZero() && r.SampledAt.Sub(r.LastFull) < scarcityShownFor:

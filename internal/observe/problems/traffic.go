@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/observe/summary"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
 	"github.com/honestlimit/ratelimit/internal/policy/denial"
@@ -64,19 +65,26 @@ func (f *findings) addUndecided(s *Snapshot) {
 	hasChecks := slices.ContainsFunc(s.Traffic.Checks, func(c Checks) bool { return c.All > 0 })
 	unmatched := summary.Problem{
 		Kind: "unmatched", Severity: summary.Notice, Title: "some descriptors match no policy",
-		Why:    "Their requests are not limited. Often a key or the domain is misspelt.",
 		Remedy: "Compare them with the policies: ratelimit explain says what differs.", Page: problemsPage,
 	}
+	var ofKeys, ofDomain string
 	for _, u := range s.Requests.LastUnmatched {
-		if s.since(u.Last) < time.Duration(summary.TrendSteps)*summary.Step {
-			unmatched.Details = append(unmatched.Details, u.Domain+": "+strings.Join(u.Keys, ", "))
+		if s.since(u.Last) >= time.Duration(summary.TrendSteps)*summary.Step {
+			continue
 		}
+		unmatched.Details = append(unmatched.Details, u.Domain+": "+strings.Join(u.Keys, ", "))
 		isUnknownDomain := s.Policies != nil && s.Policies.Domain(u.Domain) == nil
+		if isUnknownDomain {
+			ofDomain = "For a domain that is not configured, " + proxies.WithoutDomain + "."
+		} else {
+			ofKeys = "Their requests are not limited. Often a key is misspelt."
+		}
 		areAll := !hasChecks && requests >= leastRequests && goesOn(trend.Requests, s.since(u.Last))
 		if s.since(u.Last) < recently && (isUnknownDomain || areAll) {
 			unmatched.Severity = summary.Warning
 		}
 	}
+	unmatched.Why = strings.TrimSpace(ofKeys + " " + ofDomain)
 	f.addListed(unmatched)
 
 	i := slices.IndexFunc(s.Denials, func(d telemetry.DenialCount) bool {

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
 
@@ -19,7 +20,7 @@ func withOverride(t *testing.T, fields string) *policy.Set {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	set, err := policy.Load(file)
+	set, err := policy.Load(policy.Own, file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +32,7 @@ func TestTracker_NamesPartialDenylistsAndKeepsTheProxyCurrent(t *testing.T) {
 		const denylist = "when: {client_address: 203.0.113.0/24}, always: deny"
 		s := newService(t, ocr+perTenant)
 		all, matching := gateway(s.set), sidecar(s.set)
-		want := func(why string, m *Manifest, domains ...string) {
+		want := func(why string, m *manifest.Manifest, domains ...string) {
 			t.Helper()
 			during(func() { s.check(1, m) })
 			s.want(1)

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -13,7 +14,7 @@ import (
 const trial = "endpoint_id: trial, shadow: true, match: {path_prefix: /trial}" + perTenant
 
 // request is a call that lacks x-tenant for one of the configured policies.
-func (s *service) request(proxy int, m *Manifest, id string) {
+func (s *service) request(proxy int, m *manifest.Manifest, id string) {
 	d := s.set.Domain("mesh")
 	e := &evaluator.Evaluation{Request: match.Request{Generated: m.Hash}}
 	tenant := match.Attribute{Source: match.Header, Field: "x-tenant"}
@@ -32,7 +33,7 @@ func missingLimits(s Status) (count int) {
 }
 
 // wantHarm lets proxy 1 send only health checks, for longer than calls are remembered.
-func (s *service) wantHarm(m *Manifest, stale, harmful int) {
+func (s *service) wantHarm(m *manifest.Manifest, stale, harmful int) {
 	s.t.Helper()
 	for range 2 * callTTL / time.Second {
 		s.check(1, m)
@@ -70,7 +71,7 @@ func TestTracker_AProxyIsHarmfulFromItsFirstUnenforcedRequest(t *testing.T) {
 
 func TestTracker_AProxyThatSkipsCallsIsHarmfulWithoutTraffic(t *testing.T) {
 	for _, c := range []struct {
-		generate func(*policy.Set) *Manifest
+		generate func(*policy.Set) *manifest.Manifest
 		added    string
 		harmful  int
 	}{
@@ -107,13 +108,13 @@ func TestTracker_AProxyOfAnUnknownDomainIsHarmfulOnceItCalls(t *testing.T) {
 func TestTracker_JudgesHarmWithoutHealthChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, ocr+perTenant, trial)
-		s.request(1, &Manifest{}, "trial")
-		s.request(2, &Manifest{}, "ocr")
+		s.request(1, &manifest.Manifest{}, "trial")
+		s.request(2, &manifest.Manifest{}, "ocr")
 		if status := s.Status(); missingLimits(status) != 2 || status.Harmful != 1 {
 			t.Errorf("%d are stale and %d harmful, want 2 and 1", missingLimits(status), status.Harmful)
 		}
 		time.Sleep(callTTL + time.Second)
-		s.request(2, &Manifest{}, "trial")
+		s.request(2, &manifest.Manifest{}, "trial")
 		if n := s.Status().Harmful; n != 0 {
 			t.Errorf("%d are still harmful", n)
 		}

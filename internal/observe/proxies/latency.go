@@ -5,15 +5,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
-)
 
-// The health checks of a generated cluster.
-const (
-	// CheckInterval is how long Envoy waits after the answer to a check, until it sends the next.
-	CheckInterval = time.Second
-	// MinCheckTimeout is the least that Envoy waits for that answer. It is longer than the usual timeout of a call, so
-	// that neither overload nor a TLS handshake makes Envoy give up on all replicas.
-	MinCheckTimeout = 500 * time.Millisecond
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 )
 
 const (
@@ -62,8 +55,8 @@ func (l *Latencies) IsSlow(now time.Time, address netip.Addr, name string, timeo
 		return false
 	}
 	// After a longer time, a check has failed or has gone to another replica behind the same address.
-	took := now.Sub(r.lastCheck) - CheckInterval
-	if took > max(timeout, minLatency) && took < MinCheckTimeout+minLatency {
+	took := now.Sub(r.lastCheck) - manifest.CheckInterval
+	if took > max(timeout, minLatency) && took < manifest.MinCheckTimeout+minLatency {
 		r.slow++
 	} else {
 		r.slow = 0

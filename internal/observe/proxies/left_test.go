@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 )
 
 type fakeConnection struct {
@@ -57,7 +59,7 @@ func TestTracker_NotesWhenAProxyHasLeft(t *testing.T) {
 
 func TestTracker_KnowsAGeneratedProxyByItsCalls(t *testing.T) {
 	s := newService(t, ocr)
-	for _, hash := range []string{"", Hash(s.set.Domain("mesh"))} {
+	for _, hash := range []string{"", manifest.Hash(s.set.Domain("mesh"))} {
 		s.call(1, hash)
 		if got := s.Status().Generated["mesh"]; got != (hash != "") {
 			t.Errorf("after a call with the hash %q, generated is %t", hash, got)

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 )
@@ -22,7 +23,7 @@ func TestTracker_JudgesThePlainFormByItsCalls(t *testing.T) {
 
 		call(1, "mesh", false, evaluator.Unsent{Policy: s.set.Domain("mesh").Policies()[0], Attribute: match.CallAtEnd})
 		s.want(0, "mesh cannot_enforce [10.0.0.1] [{ocr makes no call at the end of a request}]")
-		if remedy := s.Status().Stale[0].Remedy; remedy != PlainRemedy {
+		if remedy := s.Status().Stale[0].Remedy; remedy != manifest.PlainRemedy {
 			t.Errorf("the remedy is %q", remedy)
 		}
 		s.reload(ocr)

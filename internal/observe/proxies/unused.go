@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 )
@@ -116,7 +117,7 @@ func (t *Tracker) unused(s *survey) (all []Unused) {
 			continue
 		}
 		var files []string
-		for _, p := range Matched(s.set.Domain(name)) {
+		for _, p := range manifest.Matched(s.set.Domain(name)) {
 			files = append(files, p.File)
 		}
 		if slices.Sort(files); files != nil {
@@ -140,7 +141,7 @@ func (s *survey) unserved() (gone, undescribed []string) {
 			u.isCalledByProxy.Store(false)
 		case u.hadChecks && !u.isCalledByProxy.Load():
 			gone = append(gone, name)
-		case u.hadChecks, u.isDescribed.Load(), !u.hasDescriptors.Load(), len(Matched(s.set.Domain(name))) == 0:
+		case u.hadChecks, u.isDescribed.Load(), !u.hasDescriptors.Load(), len(manifest.Matched(s.set.Domain(name))) == 0:
 		case u.undescribedSince.IsZero():
 			u.undescribedSince = s.now
 		case s.now.Sub(u.undescribedSince) >= graceAfterReload:

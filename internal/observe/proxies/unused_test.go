@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/internal/policy/match"
 	"github.com/honestlimit/ratelimit/pkg/policy"
@@ -54,7 +55,7 @@ func TestTracker_ReportsADomainThatNothingUses(t *testing.T) {
 		add("mseh", "match: {}")
 		after(graceAfterReload-time.Second, "idle")
 		after(time.Second, "idle", "mseh")
-		s.Checked(nil, address(3), nil, []string{(&Manifest{Domain: "idle"}).String()})
+		s.Checked(nil, address(3), nil, []string{(&manifest.Manifest{Domain: "idle"}).String()})
 		after(0, "mseh")
 	})
 }

@@ -116,6 +116,15 @@ type Server struct {
 type Proxies struct {
 	Current int `json:"current"`
 	Stale   int `json:"stale"`
+	// UnknownDomains are those that some proxies use, but that are not configured.
+	UnknownDomains []string `json:"unknown_domains,omitempty"`
+	Gaps           []Gap    `json:"gaps,omitempty"`
+}
+
+// Gap is a policy that some proxies cannot enforce. An empty EndpointID stands for those that are too many to list.
+type Gap struct {
+	Domain     string `json:"domain"`
+	EndpointID string `json:"endpoint_id"`
 }
 
 // Trend has requests for each step. The last number is the newest, and zeros at the start are left out.
@@ -139,6 +148,8 @@ type Domain struct {
 	Name     string    `json:"name"`
 	Version  string    `json:"version"`
 	LoadedAt time.Time `json:"loaded_at,omitzero"`
+	// DeniesOverLimit is true if hand-written filters get OVER_LIMIT for a request that fails closed.
+	DeniesOverLimit bool `json:"denies_over_limit,omitempty"`
 	// Notes are sentences about its overrides and teams.
 	Notes    []string `json:"notes,omitempty"`
 	Policies []Policy `json:"policies"`

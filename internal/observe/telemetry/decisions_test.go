@@ -324,7 +324,7 @@ func TestDecisions_CountWhatIsNearItsLimit(t *testing.T) {
 // A limit on running requests beside another one has a name of its own, and no tokens.
 func TestDecisions_NameTheLimitOnRunningRequests(t *testing.T) {
 	reg, running := prometheus.NewRegistry(), charge(tailor())
-	running.Endpoint.LimitNames, running.Request = []string{"running"}, 7
+	running.Endpoint.LimitNames, running.Op, running.Request = []string{"running"}, limit.Acquire, 7
 	running.Limits = []limit.Limit{{Algorithm: limit.Running, Capacity: 3, Period: limit.Micro}}
 	d := newDecisions(reg, deciding(failure.Decision{Reason: failure.RateLimited}))
 	d.Configure([]*limit.Endpoint{tailor()})

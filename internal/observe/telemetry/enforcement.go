@@ -3,6 +3,7 @@ package telemetry
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
@@ -151,24 +152,37 @@ func (e Enforcement) ConsideringProblem(p summary.Problem) Enforcement {
 }
 
 // ConsideringFailModes tells whether each replica enforces the limits while Redis does not. The set can be nil.
-func (e Enforcement) ConsideringFailModes(set *policy.Set) Enforcement {
+func (e Enforcement) ConsideringFailModes(set *policy.Set, denyOverLimit bool) Enforcement {
 	if e.Trouble != RedisFails || set == nil {
 		return e
 	}
-	has := func(mode limit.FailMode) bool {
-		return slices.ContainsFunc(set.Domains(), func(name string) bool {
-			return slices.ContainsFunc(set.Domain(name).Policies(), func(p *policy.Policy) bool {
-				return p.Kind() == policy.Counting && !p.Shadow && p.Endpoint.FailMode == mode
-			})
-		})
+	var open, byError, overLimit bool
+	for _, name := range set.Domains() {
+		d := set.Domain(name)
+		for _, p := range d.Policies() {
+			switch {
+			case p.Kind() != policy.Counting || p.Shadow:
+			case p.Endpoint.FailMode == limit.FailOpen:
+				open = true
+			case d.DeniesOverLimit(denyOverLimit):
+				overLimit = true
+			default:
+				byError = true
+			}
+		}
 	}
-	switch open, closed := has(limit.FailOpen), has(limit.FailClosed); {
-	case open && closed:
-		e.Instead = "by each replica, or with 503"
-	case open:
-		e.Instead = "by each replica"
-	case closed:
-		e.Instead = "with 503"
+	var ways []string
+	if open {
+		ways = append(ways, "by each replica")
 	}
+	switch {
+	case overLimit && byError:
+		ways = append(ways, "with 429 or 503")
+	case overLimit:
+		ways = append(ways, "with 429 (503 from generated filters and the HTTP API)")
+	case byError:
+		ways = append(ways, "with 503")
+	}
+	e.Instead = strings.Join(ways, ", or ")
 	return e
 }

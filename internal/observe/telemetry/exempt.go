@@ -69,7 +69,7 @@ func (a *allowlists) countMatches(domain *policy.Domain, keys []evaluator.SentKe
 func (a *allowlists) counterFor(domain *policy.Domain, key *match.Key) *atomic.Int64 {
 	for _, p := range domain.Policies() {
 		for i := 0; p.Spec != nil && i < len(p.Spec.Keys); i++ {
-			if key == &p.Spec.Keys[i] && domain.SummarizeOverrides(p).HasAllowlist {
+			if key == &p.Spec.Keys[i] && domain.SummarizeOverrides(time.Time{}, p).HasAllowlist {
 				return a.of(endpointName{domain.Name(), p.Endpoint.ID})
 			}
 		}

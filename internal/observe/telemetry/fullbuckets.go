@@ -48,7 +48,7 @@ type fullPlace struct {
 
 // count notes the result of an operation on a slot.
 func (f *fullBuckets) count(now time.Time, op *failure.Operation, decided failure.Decision) {
-	if op.Operation() != limit.Acquire || op.Shadow || decided.Cause != failure.CauseNone || op.Result.Skipped {
+	if op.Op != limit.Acquire || op.Shadow || decided.Cause != failure.CauseNone || op.Result.Skipped {
 		return
 	}
 	hash := maphash.String(valueSeed, op.Key)

@@ -1,7 +1,6 @@
 package telemetry_test
 
 import (
-	"context"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -12,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
+	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/pkg/memstore"
@@ -32,11 +32,12 @@ func newSlotRig(t *testing.T) *slotRig {
 		t.Fatal(err)
 	}
 	reg := prometheus.NewRegistry()
-	decide := failure.DecideFunc(func(_ context.Context, charges []limit.Charge, results []limit.Result) failure.Decision {
-		store.Decide(charges, results)
-		return failure.Summarize(charges, results)
-	})
-	r := &slotRig{decisions: telemetry.NewDecisions(reg, zerolog.Nop(), decide), endpoint: tailor(), lastSlot: limit.NoSlot}
+	guard, err := failure.NewGuard(store, nil, emergency.New(), failure.GuardConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	guard.UseSleep(func(time.Duration) {})
+	r := &slotRig{decisions: telemetry.NewDecisions(reg, zerolog.Nop(), guard), endpoint: tailor(), lastSlot: limit.NoSlot}
 	r.Denials = telemetry.NewDenials(reg, r.decisions)
 	r.decisions.Configure([]*limit.Endpoint{r.endpoint})
 	return r

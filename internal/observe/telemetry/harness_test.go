@@ -110,5 +110,5 @@ func ingest() *limit.Endpoint {
 }
 
 func charge(e *limit.Endpoint) limit.Charge {
-	return limit.Charge{Key: "rl:v1:{c0moEZm_bUv1}:" + e.ID + ":1", Cost: 2, Endpoint: e}
+	return limit.Charge{Op: limit.Spend, Key: "rl:v1:{c0moEZm_bUv1}:" + e.ID + ":1", Cost: 2, Endpoint: e}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/engine/evaluator"
 	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/internal/observe/telemetry"
@@ -25,7 +26,7 @@ func loadMesh(t *testing.T, fields string) *policy.Set {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	set, err := policy.Load(file)
+	set, err := policy.Load(policy.Own, file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,12 +39,12 @@ func TestProxyLog_LogsEachChangeOnce(t *testing.T) {
 		tracker := proxies.NewTracker(func() *policy.Set { return set })
 		var out strings.Builder
 		log := telemetry.NewProxyLog(zerolog.New(&out), tracker.Status)
-		manifest := (&proxies.Manifest{Domain: "mesh"}).String()
+		header := (&manifest.Manifest{Domain: "mesh"}).String()
 		for range 2 { // Proxies come one after the other, and leave. Another one has little traffic.
 			log.Update()
 			tracker.Called(netip.Addr{}, set.Domain("mesh"), &evaluator.Evaluation{HasDerived: true})
 			for i := range byte(20) {
-				tracker.Checked(nil, netip.AddrFrom4([4]byte{10, 0, 0, i}), nil, []string{manifest})
+				tracker.Checked(nil, netip.AddrFrom4([4]byte{10, 0, 0, i}), nil, []string{header})
 				log.Update()
 			}
 			time.Sleep(time.Hour)

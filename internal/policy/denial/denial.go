@@ -11,10 +11,11 @@ import (
 	"time"
 )
 
-// Statuses are those that a policy can choose besides 429. A generated proxy has a reply mapper for each.
+// Statuses are those that any policy or override can choose besides 429. A generated proxy has a reply mapper for each.
+// A policy can also choose 411, for which only a proxy that was generated with such a policy has one.
 var Statuses = []int{http.StatusUnauthorized, http.StatusPaymentRequired, http.StatusForbidden}
 
-// MetadataStatus is the key of the dynamic metadata that has one of Statuses as text.
+// MetadataStatus is the key of the dynamic metadata that has such a status as text.
 const MetadataStatus = "denial_status"
 
 // Response is the field response of a policy or an override. What it does not set is zero.
@@ -25,13 +26,17 @@ type Response struct {
 	Headers []Header
 	// Jitter bounds the random time that is added to a wait. For a concurrency limit, that is the whole wait.
 	Jitter time.Duration
+	// HidesNumbers keeps the limit and what is left of it from clients. No override sets it.
+	HidesNumbers bool
 }
 
 // Header is a header of a response. Its name is in lower case.
 type Header struct{ Name, Value string }
 
-// HasOwnStatus tells whether r has one of Statuses.
-func (r *Response) HasOwnStatus() bool { return slices.Contains(Statuses, r.Status) }
+// HasOwnStatus tells whether r has one of Statuses, or 411.
+func (r *Response) HasOwnStatus() bool {
+	return slices.Contains(Statuses, r.Status) || r.Status == http.StatusLengthRequired
+}
 
 // With returns r with the fields that an override sets. The override can be nil.
 func (r Response) With(o *Response) Response {

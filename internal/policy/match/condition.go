@@ -107,11 +107,15 @@ func (c Condition) String() string {
 	for _, r := range c.Ranges {
 		values = append(values, r.String())
 	}
-	name := c.Attribute.String()
+	return c.Name() + "=" + strings.Join(values, "|")
+}
+
+// Name says what the condition tests, as in x-plan or query format.
+func (c Condition) Name() string {
 	if c.Source == Header {
-		name = c.Field
+		return c.Field
 	}
-	return name + "=" + strings.Join(values, "|")
+	return c.Attribute.String()
 }
 
 // certainty says how sure it is that a condition holds for a request. The surer value is the larger one.
@@ -161,6 +165,8 @@ func (c *Condition) holds(r *Request, b *budget) certainty {
 		return c.holdsForClaimText(text, accepted > 0)
 	case c.IsJSON() && accepted > 0: // A list has all of its elements.
 		return surely
+	case holds == never && c.HasScheme() && slices.ContainsFunc(a.values, c.acceptsCredentials):
+		return possibly
 	case c.Source == Header:
 		return c.holdsForHeader(a.header, holds)
 	default:
@@ -170,7 +176,7 @@ func (c *Condition) holds(r *Request, b *budget) certainty {
 
 // steps estimates the work to test an attribute that is not ordinary. The size of a claim is up to its issuer.
 func (c *Condition) steps(a *attribute) int {
-	if a.elements <= ordinaryValues && max(a.bytes, a.blanks) <= ordinaryBytes || c.Source == ClaimValues {
+	if a.isOrdinary() || c.Source == ClaimValues {
 		return 0
 	}
 	steps := len(c.Values) * (a.elements + a.bytes/512 + a.blanks/8)

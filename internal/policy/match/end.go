@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// The methods in this file read the call at the end of a request. Filters of 0.3.0 send neither KeyDetails nor
-// KeyReached. Their requests count as having reached the backend and ended normally, and they reset nothing.
+// The methods in this file read the call at the end of a request. Without KeyDetails and KeyReached, a request
+// counts as having reached the backend and ended normally, and it resets nothing.
 
 const (
 	million = 1_000_000
@@ -206,7 +206,7 @@ func (r *Request) isUnreached() bool {
 		return r.hadNoConnection()
 	case ReachedRetried: // A tunnel to a Unix socket sends no headers either.
 		return r.HasZeroHits && !r.showsBackend()
-	case "false": // Filters of 0.6.0 also say this of every backend on a Unix socket.
+	case "false": // The details can still show a backend, such as one on a Unix socket.
 		return !r.showsBackend()
 	default:
 		return false

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// Index finds the specs that cover a request by its host and the segments of its path, so that the cost of a lookup
-// does not grow with the number of policies. It is immutable.
+// Index finds the specs that cover a request by its host, the segments of its path and the values of its attributes,
+// so that the cost of a lookup does not grow with the number of policies. It is immutable.
 type Index struct {
 	specs   []*Spec
 	shadows map[*Spec]bool
@@ -17,13 +17,17 @@ type Index struct {
 	paths, enforcedPaths node
 	// listed are the keys that an allowlist or a denylist for the whole request names.
 	listed []Key
+	// hasEarlyStage is true if a spec has before_auth.
+	hasEarlyStage bool
 }
 
 // node has the specs whose paths lead to it.
 type node struct {
-	next  map[string]*node // by segment, in lower case
-	any   *node            // for a segment with a parameter
-	specs []candidate
+	next map[string]*node // by segment, in lower case
+	any  *node            // for a segment with a parameter
+	// specs are candidates for every request that gets here, and those of byValue for some.
+	specs   []candidate
+	byValue []*valueIndex
 	// longest is the length of the longest key of next.
 	longest int
 	// hasMore is true if a path depends on what follows this node. Only Index.paths and Index.enforcedPaths set it.
@@ -39,8 +43,11 @@ type candidate int
 func NewIndex(specs []*Spec, shadows map[*Spec]bool) *Index {
 	x := &Index{specs: specs, shadows: shadows, byHost: map[string][]*node{}}
 	lists, trees := countHostLists(specs), map[string]*node{}
+	alternatives := map[*node][]placed{}
 	for i, s := range specs {
-		for _, a := range s.Alternatives {
+		x.hasEarlyStage = x.hasEarlyStage || s.BeforeAuth
+		for j := range s.Alternatives {
+			a := &s.Alternatives[j]
 			for _, name := range lists.treesOf(a.Hosts) {
 				if trees[name] == nil {
 					trees[name] = x.addTree(name)
@@ -49,7 +56,7 @@ func NewIndex(specs []*Spec, shadows map[*Spec]bool) *Index {
 				for _, segment := range a.Path.segments {
 					n = n.below(segment)
 				}
-				n.specs = append(n.specs, candidate(i))
+				alternatives[n] = append(alternatives[n], placed{candidate(i), a})
 			}
 		}
 		for _, a := range slices.Concat(s.Alternatives, s.Except) {
@@ -59,8 +66,14 @@ func NewIndex(specs []*Spec, shadows map[*Spec]bool) *Index {
 			}
 		}
 	}
+	for n, all := range alternatives {
+		n.fill(all)
+	}
 	return x
 }
+
+// HasEarlyStage tells whether a spec has before_auth. A nil index has none.
+func (x *Index) HasEarlyStage() bool { return x != nil && x.hasEarlyStage }
 
 // addTree returns a new tree for the hosts that its name lists.
 func (x *Index) addTree(name string) *node {
@@ -215,10 +228,17 @@ func (x *Index) collectByHost(r *Request) {
 // collect adds the specs along each reading of the path.
 func collect(trees []*node, r *Request) {
 	for _, n := range trees {
-		r.candidates = append(r.candidates, n.specs...)
+		n.collect(r)
 		for _, path := range r.readings {
 			n.collectBelow(r, path)
 		}
+	}
+}
+
+func (n *node) collect(r *Request) {
+	r.candidates = append(r.candidates, n.specs...)
+	for _, x := range n.byValue {
+		x.collect(r)
 	}
 }
 
@@ -234,8 +254,10 @@ func (n *node) collectBelow(r *Request, path string) {
 		if next == nil {
 			continue
 		}
-		if next.specs != nil && !slices.Contains(r.visited, next) { // Many readings lead to the same node.
-			r.visited, r.candidates = append(r.visited, next), append(r.candidates, next.specs...)
+		hasSpecs := next.specs != nil || next.byValue != nil
+		if hasSpecs && !slices.Contains(r.visited, next) { // Many readings lead to the same node.
+			r.visited = append(r.visited, next)
+			next.collect(r)
 		}
 		next.collectBelow(r, rest)
 	}

@@ -158,7 +158,7 @@ func (s *Spec) CostFor(valueOf func(key int) string) *Cost {
 	fitting := firstEntries(len(l.Entries))
 	for i := range l.columns {
 		c := &l.columns[i]
-		fitting.keepOnly(c.accepting(s.Keys[c.key].fold(valueOf(c.key))))
+		fitting.keepOnly(c.accepting(s.Keys[c.key].Respell(valueOf(c.key))))
 	}
 	if entry, found := fitting.first(); found {
 		return &l.Entries[entry].Cost

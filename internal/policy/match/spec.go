@@ -8,9 +8,9 @@
 //	readings.go    the readings of a path
 //	path.go        path patterns; span.go has those with a {name...}
 //	condition.go   conditions on other attributes; claims.go reads the values of claims and metadata
-//	index.go       which policies cover a request
+//	index.go       which policies cover a request; byvalue.go finds those that differ only in a value
 //	keys.go        the derived descriptors of a match
-//	fold.go        the spelling of a key with ignore_case
+//	fold.go        the spelling of a key with ignore_case; scheme.go has that of credentials
 //	cost.go        what a request costs, before its response; end.go has what it has used
 //	prices.go      which entry of prices applies to it
 //	delay.go       how a proxy learns how long a request must wait
@@ -81,6 +81,8 @@ type Key struct {
 	// ClaimName is a claim as the policy file names it, with dots between nested names. It is empty for other sources.
 	ClaimName string
 	IfMissing IfMissing
+	// SaysIfMissing tells whether the file has that field at all.
+	SaysIfMissing bool
 	// Shared keeps the key out of the bucket's name. It is then only for overrides and prices.
 	Shared bool
 	// IgnoreCase makes one value of all that have the same result of Fold.

@@ -26,6 +26,10 @@ type attribute struct {
 	lowered []string
 }
 
+func (a *attribute) isOrdinary() bool {
+	return a.elements <= ordinaryValues && max(a.bytes, a.blanks) <= ordinaryBytes
+}
+
 // inLowerCase returns one of the values, with its ASCII letters in lower case.
 func (a *attribute) inLowerCase(i int) string {
 	if a.lowered == nil {

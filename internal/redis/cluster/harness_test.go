@@ -91,7 +91,7 @@ func yearly(n int64) limit.Limit {
 }
 
 func charge(key string, l limit.Limit, cost int64) limit.Charge {
-	return limit.Charge{Key: "rl:v1:" + key, Limits: []limit.Limit{l}, Cost: cost, MaxCost: limit.MaxTokens, Endpoint: endpoint}
+	return limit.Charge{Op: limit.Spend, Key: "rl:v1:" + key, Limits: []limit.Limit{l}, Cost: cost, Endpoint: endpoint}
 }
 
 // addresses are where the nodes are.

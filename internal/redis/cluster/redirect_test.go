@@ -288,7 +288,7 @@ func (l *load) unharmed(t *testing.T) {
 // areEmpty tells whether the first bucket of each request has no token left.
 func (r *rig) areEmpty(requests [][]limit.Charge) bool {
 	return !slices.ContainsFunc(requests, func(c []limit.Charge) bool {
-		return r.take(limit.Charge{Key: c[0].Key, Limits: c[0].Limits})[0].Remaining > 0
+		return r.take(limit.Charge{Op: limit.Spend, Key: c[0].Key, Limits: c[0].Limits})[0].Remaining > 0
 	})
 }
 
@@ -394,7 +394,7 @@ func TestStore_ANodeIsAdded(t *testing.T) {
 	l.unharmed(t)
 	t.Logf("%d admitted, %d denied, %+v", l.admitted.Load(), l.denied.Load(), r.Stats().Redirects)
 	for _, c := range requests {
-		if left := r.take(limit.Charge{Key: c[0].Key, Limits: c[0].Limits})[0].Remaining; left > 0 {
+		if left := r.take(limit.Charge{Op: limit.Spend, Key: c[0].Key, Limits: c[0].Limits})[0].Remaining; left > 0 {
 			t.Fatalf("a bucket was not emptied: %d left", left)
 		}
 	}

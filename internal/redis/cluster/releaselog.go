@@ -74,7 +74,7 @@ func (l *releaseLog) forget(e *release) {
 func (l *releaseLog) undoing(charges []limit.Charge) (found []*release) {
 	for i := range charges {
 		c := &charges[i]
-		if e := l.known[slotKey{c.Key, c.Request}]; e != nil && c.Operation() == limit.Acquire {
+		if e := l.known[slotKey{c.Key, c.Request}]; e != nil && c.Op == limit.Acquire {
 			found = append(found, e)
 		}
 	}

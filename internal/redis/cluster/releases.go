@@ -68,7 +68,7 @@ func (r *Repeater) submitWithSlots(c *failure.Call) {
 		r.log.forget(e)
 	}
 	for i := range c.Charges {
-		if charge := &c.Charges[i]; charge.Operation() == limit.Release {
+		if charge := &c.Charges[i]; charge.Op == limit.Release {
 			r.log.noteSent(charge)
 		}
 	}

@@ -18,7 +18,7 @@ type twoMasters struct {
 	*rig
 	slots, tokens         limit.Bucket
 	slotNode, tokenNode   *lab.Node
-	slotProxy, tokenProxy *lab.Proxy
+	slotProxy, tokenProxy *labtest.Proxy
 }
 
 const slotID = limit.NoSlot + 2

@@ -17,8 +17,8 @@ import (
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
-	"github.com/honestlimit/ratelimit/scripts"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 // held answers only when release is closed.
@@ -544,7 +544,7 @@ func TestStore_NothingIsExecutedTwice(t *testing.T) {
 	set := sharedCluster(t)
 	cfg := patient(addresses(set)...)
 	cfg.NAT = map[string]string{}
-	proxies := map[string]*lab.Proxy{}
+	proxies := map[string]*labtest.Proxy{}
 	for _, n := range set.Data() {
 		p := labtest.NewProxy(t, "tcp", n.Addr())
 		cfg.NAT[n.Addr()], proxies[n.Addr()] = p.Addr(), p
@@ -563,7 +563,7 @@ func TestStore_NothingIsExecutedTwice(t *testing.T) {
 	crossed := r.submit(charge(first, yearly(10), 1), charge(second, yearly(10), 1))
 	admin := nodeOf(t, set, 0).Client()
 	labtest.Eventually(t, "both were executed", func() bool {
-		stored := scripts.ReadBucket(admin.Get(t.Context(), "rl:v1:"+first).Val())
+		stored := storetest.ReadBucket(admin.Get(t.Context(), "rl:v1:"+first).Val())
 		return len(stored) == 1 && stored[0].State.Level == 8*limit.Micro
 	})
 	labtest.Eventually(t, "the other slot has answered", func() bool { return r.Stats().Store.InFlight == 2 })
@@ -608,8 +608,8 @@ func TestStore_AsksABucketWithABlockLastWhileItsSlotMoves(t *testing.T) {
 		}
 		var plan failure.Plan
 		plan.Add(one("{a}")).Block = limit.Bucket{
-			Key: "rl:v1:{a}:block", Limits: []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}, Endpoint: endpoint,
-		}
+			Limits: []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}, Endpoint: endpoint,
+		}.AsBlockFor("rl:v1:{a}")
 		if d := guard.Execute(t.Context(), &plan); d.RetryAfter != time.Hour {
 			t.Errorf("got %+v, want a block of an hour", d)
 		}

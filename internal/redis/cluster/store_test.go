@@ -192,8 +192,8 @@ func TestStore_UnderAGuard(t *testing.T) {
 					for range 1 + random.IntN(3) {
 						charges = append(charges, one(fmt.Sprintf("{%d}:%d", random.IntN(9), 100+random.IntN(1e6))))
 					}
-					results := make([]limit.Result, len(charges))
-					if d := guard.Decide(t.Context(), charges, results); d.Reason != failure.Allowed {
+					d, results := storetest.Execute(t.Context(), guard, charges...)
+					if d.Reason != failure.Allowed {
 						failed.Add(1)
 						continue
 					}

@@ -1,6 +1,7 @@
 package redisconn
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -11,7 +12,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/honestlimit/ratelimit/internal/base/textfile"
 )
 
 // Access is what a server demands of its clients: an account and TLS. The zero value is no account and plain text.
@@ -65,9 +66,6 @@ type Target struct {
 	// Username and Password are empty if the server asks for none.
 	Username string
 	Password Secret
-	// Untrimmed is the password as it was given, if a byte order mark or a line ending was removed from it. It is tried
-	// when Password is rejected, because the server may have been configured from the same bytes.
-	Untrimmed Secret
 	// DB is the number of the database.
 	DB int
 	// TLS is nil for plain text.
@@ -84,20 +82,15 @@ func (e FileError) Unwrap() error { return e.error }
 
 // Target reads the files of a for a connection to the address, which is host:port or the path of a socket.
 func (a Access) Target(address string) (Target, error) {
-	t := Target{Address: address, Username: a.Username, Password: a.Password, DB: a.DB, Dialer: a.Dialer}
-	if trimmed := Secret(trimText(string(a.Password))); trimmed != a.Password && trimmed != "" {
-		t.Password, t.Untrimmed = trimmed, a.Password
-	}
+	t := Target{Address: address, Username: a.Username, Password: trimmed([]byte(a.Password)), DB: a.DB, Dialer: a.Dialer}
 	if a.PasswordFile != "" {
 		password, err := os.ReadFile(a.PasswordFile)
 		if err != nil {
 			return Target{}, FileError{fmt.Errorf("password file: %w", err)}
 		}
-		t.Password = Secret(trimText(string(password)))
+		t.Password = trimmed(password)
 		if user, secret, found := strings.Cut(string(t.Password), ":"); found && a.UserInFile {
 			t.Username, t.Password = user, Secret(secret)
-		} else if strings.HasPrefix(string(password), byteOrderMark) && t.Password != "" {
-			t.Untrimmed = byteOrderMark + t.Password
 		}
 	}
 	if !a.TLS {
@@ -126,29 +119,10 @@ func (a Access) TargetAt(announced, reached string) (Target, error) {
 	return t, err
 }
 
-// Authenticate logs in with AUTH, which send must execute on a new connection. It sends nothing without a password.
-func (t Target) Authenticate(send func(command []string) error) error {
-	if t.Password == "" {
-		return nil
-	}
-	command := []string{"AUTH"}
-	if t.Username != "" {
-		command = append(command, t.Username)
-	}
-	err := send(append(command, string(t.Password)))
-	if _, rejected := errors.AsType[redis.Error](err); rejected && t.Untrimmed != "" &&
-		send(append(command, string(t.Untrimmed))) == nil {
-		return nil
-	}
-	return err
-}
-
-const byteOrderMark = "\ufeff"
-
-// trimText removes the byte order mark and the final line ending that editors and echo add. Variables have them too
+// trimmed removes the byte order mark and the final line ending that editors and echo add. Variables have them too
 // when they are filled from a file, as with a Kubernetes Secret. Spaces stay, because a password may contain them.
-func trimText(s string) string {
-	return strings.TrimRight(strings.TrimPrefix(s, byteOrderMark), "\r\n")
+func trimmed(password []byte) Secret {
+	return Secret(bytes.TrimRight(textfile.Decode(password), "\r\n"))
 }
 
 // verifySigner returns a function for tls.Config.VerifyConnection that wants a certificate of the authorities.

@@ -77,7 +77,7 @@ func (u URL) Login(access Access) Access {
 //
 // Its errors never show the URL, which may hold a password.
 func ParseURL(raw string) (URL, error) {
-	scheme, rest, _ := strings.Cut(trimText(raw), "://")
+	scheme, rest, _ := strings.Cut(string(trimmed([]byte(raw))), "://")
 	u := URL{Topology: Standalone}
 	port := "6379"
 	switch scheme {

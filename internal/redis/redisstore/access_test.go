@@ -142,12 +142,12 @@ func TestStore_FullServer(t *testing.T) {
 	r.heals()
 }
 
-// A Secret made with echo ends in a newline, which the server's password may or may not include.
+// A Secret made with echo ends in a newline, which is no part of the password.
 func TestStore_PasswordWithFinalNewline(t *testing.T) {
 	t.Parallel()
 	server := labtest.NewServer(t, lab.Config{})
 	for password, want := range map[string]failure.Cause{
-		"s3cret": failure.CauseNone, "s3cret\n": failure.CauseNone, "other": failure.CauseAuth,
+		"s3cret": failure.CauseNone, "s3cret\n": failure.CauseAuth, "other": failure.CauseAuth,
 	} {
 		do(t, server.Client(), "flushall")
 		do(t, server.Client(), "acl", "setuser", "u", "reset", "on", ">"+password, "~*", "+@all")

@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
@@ -69,7 +68,7 @@ func TestBucketCache_NeverDeniesWhatTheStoreAllows(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 9))
 			m, cache := model{}, newCache(16)
-			ch := limit.Charge{Key: "k", Limits: []limit.Limit{randomLimit(r)}}
+			ch := limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{randomLimit(r)}}
 			var retry time.Duration
 			for range 60 {
 				time.Sleep(somewhere(r, retry))
@@ -138,8 +137,8 @@ func (c *cached) knows(charges ...limit.Charge) bool {
 func TestBucketCache_AnswersOnlyWhatItWasTold(t *testing.T) {
 	drained := func(l limit.Limit, denied int64) func(c *cached) {
 		return func(c *cached) {
-			c.ask(limit.Charge{Key: "k", Limits: []limit.Limit{l}, Cost: l.Tokens()})
-			c.ask(limit.Charge{Key: "k", Limits: []limit.Limit{l}, Cost: denied})
+			c.ask(limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{l}, Cost: l.Tokens()})
+			c.ask(limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{l}, Cost: denied})
 		}
 	}
 	bucket, window := second(9), limit.NewSlidingWindow(9, 10*time.Second)
@@ -150,29 +149,31 @@ func TestBucketCache_AnswersOnlyWhatItWasTold(t *testing.T) {
 		asked  limit.Charge
 		want   bool
 	}{
-		"the same again":           {drained(bucket, 1), limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, true},
-		"a peek":                   {drained(bucket, 1), limit.Charge{Key: "k", Limits: []limit.Limit{bucket}}, true},
-		"a charge after a peek":    {drained(bucket, 0), limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, true},
-		"more":                     {drained(bucket, 2), limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 9}, false},
-		"less":                     {drained(bucket, 2), limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, false},
-		"another key":              {drained(bucket, 1), limit.Charge{Key: "l", Limits: []limit.Limit{bucket}, Cost: 1}, false},
-		"another limit":            {drained(bucket, 1), limit.Charge{Key: "k", Limits: []limit.Limit{other}, Cost: 1}, false},
-		"another algorithm":        {drained(bucket, 1), limit.Charge{Key: "k", Limits: []limit.Limit{window}, Cost: 1}, false},
-		"a window, the same again": {drained(window, 1), limit.Charge{Key: "k", Limits: []limit.Limit{window}, Cost: 1}, true},
-		"a window, a peek":         {drained(window, 1), limit.Charge{Key: "k", Limits: []limit.Limit{window}}, true},
-		"what is charged always":   {drained(bucket, 1), limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 1, Charging: limit.Always}, false},
-		"what never fits":          {drained(bucket, 10), limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 10}, false},
-		"what was not denied":      {func(c *cached) { c.ask(limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}) }, limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, false},
-		"all is forgotten":         {func(c *cached) { drained(bucket, 1)(c); redisstore.ForgetAll(c.BucketCache) }, limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, false},
+		"the same again":           {drained(bucket, 1), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, true},
+		"a peek":                   {drained(bucket, 1), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}}, true},
+		"a charge after a peek":    {drained(bucket, 0), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, true},
+		"more":                     {drained(bucket, 2), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 9}, false},
+		"less":                     {drained(bucket, 2), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, false},
+		"another key":              {drained(bucket, 1), limit.Charge{Op: limit.Spend, Key: "l", Limits: []limit.Limit{bucket}, Cost: 1}, false},
+		"another limit":            {drained(bucket, 1), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{other}, Cost: 1}, false},
+		"another algorithm":        {drained(bucket, 1), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{window}, Cost: 1}, false},
+		"a window, the same again": {drained(window, 1), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{window}, Cost: 1}, true},
+		"a window, a peek":         {drained(window, 1), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{window}}, true},
+		"what is charged always":   {drained(bucket, 1), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 1, Charging: limit.Always}, false},
+		"what never fits":          {drained(bucket, 10), limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 10}, false},
+		"what was not denied": {func(c *cached) {
+			c.ask(limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 1})
+		}, limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, false},
+		"all is forgotten": {func(c *cached) { drained(bucket, 1)(c); redisstore.ForgetAll(c.BucketCache) }, limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, false},
 		"another limit since": {func(c *cached) {
 			drained(bucket, 1)(c)
-			c.ask(limit.Charge{Key: "k", Limits: []limit.Limit{other}, Cost: 0})
-		}, limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, false},
+			c.ask(limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{other}, Cost: 0})
+		}, limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 1}, false},
 		"somebody was admitted since": {func(c *cached) {
-			c.ask(limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 5})
-			c.ask(limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 5}) // denied: 4 are left
-			c.ask(limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 1})
-		}, limit.Charge{Key: "k", Limits: []limit.Limit{bucket}, Cost: 5}, false},
+			c.ask(limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 5})
+			c.ask(limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 5}) // denied: 4 are left
+			c.ask(limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 1})
+		}, limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{bucket}, Cost: 5}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -195,7 +196,7 @@ func TestBucketCache_SlowReplies(t *testing.T) {
 			"the denial is over": func(*redisstore.BucketCache) { time.Sleep(time.Second) },
 		} {
 			cache := newCache(8)
-			charges := []limit.Charge{{Key: "k", Limits: []limit.Limit{second(1)}, Cost: 1}}
+			charges := []limit.Charge{{Op: limit.Spend, Key: "k", Limits: []limit.Limit{second(1)}, Cost: 1}}
 			asked := redisstore.Question(cache)
 			meanwhile(cache)
 			redisstore.Learn(cache, charges, []limit.Result{{RetryAfter: time.Second, ResetAfter: time.Second}}, failure.Route{}, asked)
@@ -219,7 +220,7 @@ func TestBucketCache_BelievesNothingOdd(t *testing.T) {
 		"the end of time":            {window, limit.Result{RetryAfter: limit.Forever, ResetAfter: limit.Forever}},
 	} {
 		cache := newCache(8)
-		charges := []limit.Charge{{Key: "k", Limits: []limit.Limit{c.limit}, Cost: 1}}
+		charges := []limit.Charge{{Op: limit.Spend, Key: "k", Limits: []limit.Limit{c.limit}, Cost: 1}}
 		redisstore.Learn(cache, charges, []limit.Result{c.said}, failure.Route{}, redisstore.Question(cache))
 		if redisstore.Answer(cache, charges, make([]limit.Result, 1), false) {
 			t.Errorf("%s: %+v is believed", name, c.said)
@@ -231,7 +232,7 @@ func TestBucketCache_BelievesNothingOdd(t *testing.T) {
 func TestBucketCache_IsBoundInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCached(8)
-		ch := limit.Charge{Key: "k", Limits: []limit.Limit{hourly(1)}, Cost: 1}
+		ch := limit.Charge{Op: limit.Spend, Key: "k", Limits: []limit.Limit{hourly(1)}, Cost: 1}
 		for range 2 {
 			c.ask(ch)
 		}
@@ -251,8 +252,8 @@ func TestBucketCache_IsBoundInTime(t *testing.T) {
 func TestBucketCache_SeveralCharges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cached{BucketCache: redisstore.CacheWithoutCollisions("a", "b", "full"), model: model{}}
-		a, b, full := limit.Charge{Key: "a", Limits: []limit.Limit{second(1)}, Cost: 1}, limit.Charge{Key: "b", Limits: []limit.Limit{second(2)}, Cost: 2},
-			limit.Charge{Key: "full", Limits: []limit.Limit{second(3)}, Cost: 1, NeedsResult: true}
+		a, b, full := limit.Charge{Op: limit.Spend, Key: "a", Limits: []limit.Limit{second(1)}, Cost: 1}, limit.Charge{Op: limit.Spend, Key: "b", Limits: []limit.Limit{second(2)}, Cost: 2},
+			limit.Charge{Op: limit.Spend, Key: "full", Limits: []limit.Limit{second(3)}, Cost: 1, NeedsResult: true}
 		c.ask(a, b)
 		time.Sleep(100 * time.Millisecond)
 		c.ask(a, b)
@@ -280,7 +281,7 @@ func TestBucketCache_IsBoundInSize(t *testing.T) {
 		const size = 64
 		c := newCached(size)
 		deny := func(key string, cost int64) limit.Charge {
-			ch := limit.Charge{Key: key, Limits: []limit.Limit{second(cost)}, Cost: cost}
+			ch := limit.Charge{Op: limit.Spend, Key: key, Limits: []limit.Limit{second(cost)}, Cost: cost}
 			c.ask(ch)
 			c.ask(ch)
 			return ch
@@ -292,7 +293,7 @@ func TestBucketCache_IsBoundInSize(t *testing.T) {
 				}
 			}
 			for i := range 20 * size {
-				if c.knows(limit.Charge{Key: fmt.Sprint(kind, i), Limits: []limit.Limit{second(1)}, Cost: 1}) {
+				if c.knows(limit.Charge{Op: limit.Spend, Key: fmt.Sprint(kind, i), Limits: []limit.Limit{second(1)}, Cost: 1}) {
 					known++
 				}
 			}
@@ -325,7 +326,7 @@ func TestBucketCache_AheadOnlyIfAllAreBusy(t *testing.T) {
 		inAdvance := func(keys ...string) (tokens []int64) {
 			var charges []limit.Charge
 			for _, key := range keys {
-				charges = append(charges, limit.Charge{Key: key, Limits: []limit.Limit{second(1000)}, Cost: 1})
+				charges = append(charges, limit.Charge{Op: limit.Spend, Key: key, Limits: []limit.Limit{second(1000)}, Cost: 1})
 			}
 			time.Sleep(10 * time.Millisecond)
 			if refunds := redisstore.Ahead(cache, charges); len(refunds) > 0 {
@@ -362,7 +363,7 @@ func TestBucketCache_ConcurrentUse(t *testing.T) {
 		return limit.Result{RetryAfter: wait, ResetAfter: wait}
 	}
 	charges := func(n int64) []limit.Charge {
-		return []limit.Charge{{Key: fmt.Sprint(n), Limits: []limit.Limit{hourly(n)}, Cost: n}}
+		return []limit.Charge{{Op: limit.Spend, Key: fmt.Sprint(n), Limits: []limit.Limit{hourly(n)}, Cost: n}}
 	}
 	const keys, rounds = 40, 3000
 	var learners, readers sync.WaitGroup
@@ -438,8 +439,8 @@ func (s cacheState) deny() {
 // cacheStates are those that cost a request different amounts.
 func cacheStates() map[string]cacheState {
 	key := "rl:v1:{0123456789abcdefghijkl}:resumint.tailor:1"
-	bucket := limit.Charge{Key: key, Limits: []limit.Limit{hourly(1)}, Cost: 1}
-	window := limit.Charge{Key: key, Limits: []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}, Cost: 1}
+	bucket := limit.Charge{Op: limit.Spend, Key: key, Limits: []limit.Limit{hourly(1)}, Cost: 1}
+	window := limit.Charge{Op: limit.Spend, Key: key, Limits: []limit.Limit{limit.NewSlidingWindow(1, time.Hour)}, Cost: 1}
 	other := bucket
 	other.Key += "2"
 	states := map[string]cacheState{}
@@ -494,7 +495,7 @@ func TestBucketCache_AsksBeforeTokensRunOut(t *testing.T) {
 		cache, waited := newCache(8), 0
 		for i := range 5000 {
 			time.Sleep(200 * time.Microsecond)
-			charges := []limit.Charge{{Key: "k", Limits: []limit.Limit{second(100_000)}, Cost: 1}}
+			charges := []limit.Charge{{Op: limit.Spend, Key: "k", Limits: []limit.Limit{second(100_000)}, Cost: 1}}
 			if redisstore.Answer(cache, charges, make([]limit.Result, 1), true) {
 				continue
 			}
@@ -543,7 +544,7 @@ func TestBucketCache_ARequestFromPrefetchedTokensCanBeRefunded(t *testing.T) {
 	timed.ChargedAt = fromMemory[0].ChargedAt
 	decide(limit.AheadTime/2, timed)
 
-	stored := scripts.ReadBucket(client.Get(t.Context(), b.Key).Val())
+	stored := storetest.ReadBucket(client.Get(t.Context(), b.Key).Val())
 	want := []limit.Admission{{At: prefetched.ChargedAt, Tokens: 3}, {At: windowEnd, Tokens: 6}}
 	if diff := cmp.Diff(want, stored[0].State.Admitted); diff != "" {
 		t.Errorf("the sliding window (-want +got):\n%s", diff)
@@ -558,12 +559,12 @@ func TestBucketCache_UnusedTokensAreNotReturnedLikeARefund(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		returned := make(chan limit.Charge, 1)
 		cache := redisstore.NewBucketCache(8, func(unused limit.Charge) { returned <- unused })
-		charges := []limit.Charge{{Key: "k", Limits: []limit.Limit{second(1000)}, Cost: 1}}
+		charges := []limit.Charge{{Op: limit.Spend, Key: "k", Limits: []limit.Limit{second(1000)}, Cost: 1}}
 		results := []limit.Result{{Allowed: true, Remaining: 999, Ahead: 10, ChargedAt: 12345}}
 		redisstore.Learn(cache, charges, results, failure.Route{}, redisstore.Question(cache))
 		charges[0] = <-returned
 		redisstore.Ahead(cache, charges) // Every call passes this on its way to Redis.
-		if c := &charges[0]; !charging.ReturnsPrefetched(c) || c.Cost != -10 || c.ChargedAt != 12345 {
+		if c := &charges[0]; !c.ReturnsPrefetched() || c.Cost != -10 || c.ChargedAt != 12345 {
 			t.Errorf("the unused tokens are returned by %+v", c)
 		}
 	})
@@ -575,7 +576,7 @@ func TestBucketCache_PrefetchesNoTurns(t *testing.T) {
 			cache, prefetched := newCache(redisstore.BucketCacheSize), int64(0)
 			for range 20 {
 				time.Sleep(10 * time.Millisecond)
-				charges := []limit.Charge{{Key: "all", Limits: []limit.Limit{second(1000)}, Cost: 1, Queue: queue}}
+				charges := []limit.Charge{{Op: limit.Spend, Key: "all", Limits: []limit.Limit{second(1000)}, Cost: 1, Queue: queue}}
 				redisstore.Ahead(cache, charges)
 				prefetched += charges[0].Ahead
 			}

@@ -3,12 +3,9 @@ package redisstore
 import (
 	"hash/maphash"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/charging"
-	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/limit"
 )
 
@@ -88,8 +85,8 @@ func repeatDenials(charges []limit.Charge, results []limit.Result, cacheOf func(
 		if c == nil {
 			return foundDenials{}
 		}
-		if ch.IsEstimate && charging.IsReservation(ch) {
-			*r = charging.NothingReserved() // A denial beside reserved tokens is not cached.
+		if ch.IsEstimate && ch.Kind == limit.KindReserved {
+			*r = limit.NothingReserved() // A denial beside reserved tokens is not cached.
 			continue
 		}
 		k := c.findDenial(ch)
@@ -165,15 +162,12 @@ func (f foundDenials) skipOthers(
 // blockOf returns the index of the charge that checks the block of ch, or -1 if its policy has no block_for. A bucket
 // and its block have the same hash slot, and so the same cache.
 func blockOf(ch *limit.Charge, charges []limit.Charge) int {
-	return slices.IndexFunc(charges, func(other limit.Charge) bool {
-		key, isBlock := strings.CutSuffix(other.Key, stored.BlockSuffix)
-		return isBlock && key == ch.Key
-	})
+	return slices.IndexFunc(charges, func(other limit.Charge) bool { return other.IsBlockFor(ch) })
 }
 
 // isFreeIfDenied tells whether ch is the check of a request, and charges nothing if the request is denied.
 func isFreeIfDenied(ch *limit.Charge) bool {
-	isCheck := ch.Operation() == limit.Spend || ch.Operation() == limit.Acquire
+	isCheck := ch.Op == limit.Spend || ch.Op == limit.Acquire
 	return isCheck && (ch.Charging == limit.IfAdmitted || ch.Charging == limit.AfterResponse && ch.Cost == 0)
 }
 
@@ -278,7 +272,7 @@ func (c *bucketCache) noteEmpty(ch *limit.Charge, r *limit.Result, asked time.Du
 
 // noteRoom remembers the numbers of a bucket that had room for a denied request, and was not charged.
 func (c *bucketCache) noteRoom(ch *limit.Charge, r limit.Result, asked time.Duration) {
-	if !r.Allowed || !isFreeIfDenied(ch) || charging.IsReservation(ch) {
+	if !r.Allowed || !isFreeIfDenied(ch) || ch.Kind == limit.KindReserved {
 		return
 	}
 	r.Skipped, r.Ahead = true, 0

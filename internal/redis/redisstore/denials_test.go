@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/honestlimit/ratelimit/internal/bucket/stored"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
 	"github.com/honestlimit/ratelimit/pkg/limit"
@@ -46,7 +45,7 @@ func cacheWithoutCollisions(keys ...string) *bucketCache {
 	for {
 		c, taken := newBucketCache(1024, func([]*failure.Call) {}), map[any]bool{}
 		for _, key := range keys {
-			for _, key := range []string{key, key + stored.BlockSuffix} {
+			for _, key := range []string{key, limit.Bucket{}.AsBlockFor(key).Key} {
 				s, _ := c.lastSeen(key)
 				taken[s], taken[c.place(key)] = true, true
 			}
@@ -86,8 +85,8 @@ func addOperation(p *failure.Plan, word string) {
 		op.IsEstimate, op.Reservation = true, failure.Reservation{Tokens: 1, Lifetime: time.Minute}
 	case "blocks":
 		op.Block = limit.Bucket{
-			Key: key + stored.BlockSuffix, Limits: []limit.Limit{limit.NewSlidingWindow(1, 24*time.Hour)}, Endpoint: b.Endpoint,
-		}
+			Limits: []limit.Limit{limit.NewSlidingWindow(1, 24*time.Hour)}, Endpoint: b.Endpoint,
+		}.AsBlockFor(key)
 	}
 }
 
@@ -263,8 +262,8 @@ func newBlockingKey(t *testing.T, l limit.Limit, blockFor time.Duration) (*cache
 	return store, func(cost int64) failure.Decision {
 		var p failure.Plan
 		p.Add(b.Spend(1, cost, limit.IfAdmitted)).Block = limit.Bucket{
-			Key: b.Key + stored.BlockSuffix, Limits: []limit.Limit{limit.NewSlidingWindow(1, blockFor)}, Endpoint: b.Endpoint,
-		}
+			Limits: []limit.Limit{limit.NewSlidingWindow(1, blockFor)}, Endpoint: b.Endpoint,
+		}.AsBlockFor(b.Key)
 		return guard.Execute(t.Context(), &p)
 	}
 }

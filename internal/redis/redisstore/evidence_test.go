@@ -12,9 +12,9 @@ import (
 
 	"github.com/honestlimit/ratelimit/internal/redis/redisstore"
 	"github.com/honestlimit/ratelimit/pkg/failure"
-	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/test/lib/memredis"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 // TestStore_ProvesWhileOpen: an open breaker is told of proof again and again, but not by a store that is no master.
@@ -76,7 +76,8 @@ func newGuarded(t *testing.T, server *memredis.Server, cfg redisstore.Config, br
 var untilProof = failure.BreakerConfig{Quarantine: time.Hour, EarlyEnd: 10 * time.Millisecond}
 
 func (g *guarded) decide() failure.Decision {
-	return g.Decide(g.t.Context(), []limit.Charge{charge("k", 1)}, make([]limit.Result, 1))
+	d, _ := storetest.Execute(g.t.Context(), g, charge("k", 1))
+	return d
 }
 
 // moved compares the transitions of the breaker.
@@ -159,4 +160,4 @@ func TestStore_CrowdOnFrozenServer(t *testing.T) {
 
 type denyAll struct{}
 
-func (denyAll) Take([]limit.Charge) (time.Duration, int, bool) { return 0, 0, false }
+func (denyAll) Take([]failure.FallbackCharge) (time.Duration, int, bool) { return 0, 0, false }

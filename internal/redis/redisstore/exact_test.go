@@ -155,7 +155,7 @@ func (s *shared) use() {
 	if old.Algorithm == limit.TokenBucket {
 		// A new rate or clock applies from the last charge on, which can be long ago in a bucket that is in debt. This
 		// charge makes that moment the same in Redis and in the reference.
-		s.decide(now, limit.Charge{Key: s.key, Limits: []limit.Limit{old}, Cost: 1, Charging: limit.Always})
+		s.decide(now, limit.Charge{Op: limit.Spend, Key: s.key, Limits: []limit.Limit{old}, Cost: 1, Charging: limit.Always})
 		s.want = old.Charge(s.want, now, 1)
 		s.want.Level += s.limit.Capacity - old.Capacity // What was spent stays spent.
 		s.wasted += lostByPrefetching(old)
@@ -201,7 +201,7 @@ type process struct {
 }
 
 func (p *process) request() {
-	charges := []limit.Charge{{Key: p.key, Limits: []limit.Limit{p.limit}, Cost: 1 + int64(p.intN(8)/7)}}
+	charges := []limit.Charge{{Op: limit.Spend, Key: p.key, Limits: []limit.Limit{p.limit}, Cost: 1 + int64(p.intN(8)/7)}}
 	if p.intN(300) == 0 { // a bucket that is nearly full is drained
 		charges[0].Cost = max(1, p.limit.Tokens()-int64(p.intN(40)))
 	}
@@ -280,7 +280,7 @@ func (s *shared) check() {
 	if s.limit.Algorithm != limit.SlidingWindow {
 		s.want = s.limit.Advance(s.want, now)
 	}
-	peek := limit.Charge{Key: s.key, Limits: []limit.Limit{s.limit}}
+	peek := limit.Charge{Op: limit.Spend, Key: s.key, Limits: []limit.Limit{s.limit}}
 	scripts.ReadResults(s.decide(now, peek), []limit.Charge{peek}, results)
 	want, mayMiss := int64(0), s.wasted
 	switch s.limit.Algorithm {

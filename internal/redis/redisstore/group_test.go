@@ -52,7 +52,7 @@ func node(t *testing.T, url string) (r *rig, e *elsewhere, hold, release func())
 
 // in returns a call for one bucket in a slot.
 func in(slot uint16, key string) *failure.Call {
-	c := failure.NewCall([]limit.Charge{{Key: key, Limits: []limit.Limit{hourly(10)}, Cost: 1, Endpoint: endpoint}}, time.Now().Add(labtest.Timeout))
+	c := failure.NewCall([]limit.Charge{{Op: limit.Spend, Key: key, Limits: []limit.Limit{hourly(10)}, Cost: 1, Endpoint: endpoint}}, time.Now().Add(labtest.Timeout))
 	c.Route.Slot = slot
 	return c
 }
@@ -272,7 +272,7 @@ func TestStore_DeniedCallsChargeNothing(t *testing.T) {
 func TestStore_RefundClearsACachedDenial(t *testing.T) {
 	server := labtest.NewServer(t, lab.Config{})
 	r := run(t, at(t, server.URL()), quick()).serving()
-	full := limit.Charge{Key: "rl:back", Limits: []limit.Limit{hourly(3)}, Cost: 3}
+	full := limit.Charge{Op: limit.Spend, Key: "rl:back", Limits: []limit.Limit{hourly(3)}, Cost: 3}
 	r.take(full)
 	labtest.Eventually(t, "the bucket is known to deny", func() bool { // A slow machine may let a denial expire.
 		if got := r.take(full)[0]; got.Allowed {
@@ -280,8 +280,7 @@ func TestStore_RefundClearsACachedDenial(t *testing.T) {
 		}
 		return r.Stats().Cache.Denied == 1
 	})
-	back := full
-	back.Cost = -full.Cost
+	back := full.Inverse()
 	if got := r.take(back)[0]; !got.Allowed || got.Remaining != 3 {
 		t.Errorf("after the refund: %+v", got)
 	}

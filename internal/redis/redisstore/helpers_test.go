@@ -27,7 +27,7 @@ func hourly(n int64) limit.Limit {
 }
 
 func charge(key string, cost int64) limit.Charge {
-	return limit.Charge{Key: "rl:v1:{test}:" + key, Limits: []limit.Limit{hourly(1000)}, Cost: cost, MaxCost: 1000, Endpoint: endpoint}
+	return limit.Charge{Op: limit.Spend, Key: "rl:v1:{test}:" + key, Limits: []limit.Limit{hourly(1000)}, Cost: cost, Endpoint: endpoint}
 }
 
 // log is a Health that writes everything down.

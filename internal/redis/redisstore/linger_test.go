@@ -57,7 +57,7 @@ func TestStore_GivesBackWhatAFrozenServerChargesAfterTheConnectionWasReplaced(t 
 	}
 	labtest.Eventually(t, "the connection times out", func() bool { return r.health.count("answered io_timeout") > 0 })
 	server.Thaw()
-	labtest.Eventually(t, "the estimate and its reservation are given back", func() bool { return guard.Late().Made == 2 })
+	labtest.Eventually(t, "the estimate and its reservation are given back", func() bool { return guard.Deferred().Made == 2 })
 	if d, op := estimate(t, guard); !d.Allowed || op.Result.Remaining != 400 {
 		t.Errorf("got %+v with %d left, want 400", d, op.Result.Remaining)
 	}
@@ -104,10 +104,10 @@ func TestStore_SettlesEachEndOnceAfterAPause(t *testing.T) {
 	refund.ChargedAt = running.Result.ChargedAt
 	end(refund)
 	server.Thaw()
-	labtest.Eventually(t, "all ends are settled", func() bool { return guard.Late().Made == uint64(reports)+1 })
+	labtest.Eventually(t, "all ends are settled", func() bool { return guard.Deferred().Made == uint64(reports)+1 })
 	r.heals()
-	if got, want := r.take(running.Bucket().Read())[0].Remaining, 900-10*reports; got != want || guard.Late().Waiting > 0 {
-		t.Errorf("%d are left and %d charges wait, want %d and none", got, guard.Late().Waiting, want)
+	if got, want := r.take(running.Bucket().Read())[0].Remaining, 900-10*reports; got != want || guard.Deferred().Waiting > 0 {
+		t.Errorf("%d are left and %d charges wait, want %d and none", got, guard.Deferred().Waiting, want)
 	}
 }
 
@@ -126,10 +126,10 @@ func TestStore_KeepsTheConnectionOfARefundOpenDuringClientPause(t *testing.T) {
 	if err := server.Client().Do(t.Context(), "client", "unpause").Err(); err != nil {
 		t.Fatal(err)
 	}
-	labtest.Eventually(t, "the end is settled", func() bool { stats := guard.Late(); return stats.Made+stats.Lost == 2 })
+	labtest.Eventually(t, "the end is settled", func() bool { stats := guard.Deferred(); return stats.Made+stats.Lost == 2 })
 	r.heals()
-	if got := r.take(running.Bucket().Read())[0].Remaining; got != 900 || guard.Late().Lost > 0 {
-		t.Errorf("%d are left after %+v, want 900", got, guard.Late())
+	if got := r.take(running.Bucket().Read())[0].Remaining; got != 900 || guard.Deferred().Lost > 0 {
+		t.Errorf("%d are left after %+v, want 900", got, guard.Deferred())
 	}
 }
 
@@ -146,6 +146,6 @@ func TestStore_RepeatsAReportOfADeadConnectionOnceAnotherOneWorks(t *testing.T) 
 		var end failure.Plan
 		end.Add(limit.Bucket{Key: "budget", Limits: []limit.Limit{hourly(1000)}, Endpoint: new(limit.Endpoint)}.Report(10))
 		guard.Execute(t.Context(), &end)
-		labtest.Eventually(t, "the report is repeated", func() bool { return reports.Load() == 2 && guard.Late().Made == 1 })
+		labtest.Eventually(t, "the report is repeated", func() bool { return reports.Load() == 2 && guard.Deferred().Made == 1 })
 	})
 }

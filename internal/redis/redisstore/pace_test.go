@@ -10,9 +10,9 @@ import (
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 	"github.com/honestlimit/ratelimit/pkg/emergency"
 	"github.com/honestlimit/ratelimit/pkg/failure"
-	"github.com/honestlimit/ratelimit/pkg/limit"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/test/lib/memredis"
+	"github.com/honestlimit/ratelimit/test/lib/storetest"
 )
 
 // askSlowly asks through a guard whose budget has been spent by the time the worker goes on: the first call holds the
@@ -34,7 +34,8 @@ func askSlowly(t *testing.T, server *memredis.Server, meanwhile func()) failure.
 	<-isHeld
 	meanwhile()
 	time.AfterFunc(3*guardBudget, func() { close(goOn) })
-	return guard.Decide(t.Context(), []limit.Charge{charge("second", 1)}, make([]limit.Result, 1)).Cause
+	d, _ := storetest.Execute(t.Context(), guard, charge("second", 1))
+	return d.Cause
 }
 
 func TestStore_ACallWaitsBeyondTheBudgetForAWorkerThatIsBehind(t *testing.T) {
@@ -66,7 +67,7 @@ func TestStore_SendsNothingForACallerThatHasGone(t *testing.T) {
 	cancel()
 	const calls = 20
 	for i := range calls {
-		guard.Decide(gone, []limit.Charge{charge(fmt.Sprint(i), 1)}, make([]limit.Result, 1))
+		storetest.Execute(gone, guard, charge(fmt.Sprint(i), 1))
 	}
 	labtest.Eventually(t, "all calls to be dropped", func() bool { return r.hooks.count("dropped dropped") == calls })
 	if keys := redis.Client().Keys(t.Context(), "*{test}*").Val(); len(keys) > 0 {

@@ -49,7 +49,7 @@ func (p *place) pauseForLoss(k *knownBucket, unused int64, now time.Duration) {
 // resumeIfFull forgets the losses of a key if a result shows that its token buckets have regained them.
 func (p *place) resumeIfFull(ch *limit.Charge, r *limit.Result) {
 	pause := p.pause.Load()
-	if pause == nil || pause.key != ch.Key || !r.Allowed || r.Skipped || ch.Operation() != limit.Spend {
+	if pause == nil || pause.key != ch.Key || !r.Allowed || r.Skipped || ch.Op != limit.Spend {
 		return
 	}
 	for _, l := range ch.Limits { // Remaining is the least that any of them has.

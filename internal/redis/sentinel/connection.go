@@ -178,11 +178,14 @@ func (c *sentinelConn) connect(ctx context.Context) (*connection, error) {
 	}
 	conn := &connection{Conn: dialed, r: bufio.NewReader(dialed), patience: c.w.timing.patience()}
 	conn.release = context.AfterFunc(ctx, func() { _ = dialed.Close() })
-	err = target.Authenticate(func(command []string) error {
-		_, err := conn.do(command)
-		return err
-	})
-	if err != nil {
+	if target.Password == "" {
+		return conn, nil
+	}
+	login := []string{"AUTH", string(target.Password)}
+	if target.Username != "" {
+		login = []string{"AUTH", target.Username, string(target.Password)}
+	}
+	if _, err := conn.do(login); err != nil {
 		conn.close()
 		return nil, fmt.Errorf("login: %w", err)
 	}

@@ -1,5 +1,5 @@
 # Every key of a policy file, for schema_test.go.
-- {domain: d, shard_by: [k], policies: [{endpoint_id: a, descriptor: [{key: k}], always: deny}]}
+- {domain: d, shard_by: [k], deny: over_limit, policies: [{endpoint_id: a, descriptor: [{key: k}], always: deny}]}
 - {descriptor: [{key: k, value: "*", shared: true}], always: admit, shadow: true, metadata: {}, policy_version: 1}
 - {descriptor: [{key: k}], always: deny, quota: true, quota_by: [k]}
 - {match: {hosts: [a], methods: [GET], headers: {a: b}, path: /a}, always: deny, before_auth: true}

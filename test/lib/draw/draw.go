@@ -144,7 +144,7 @@ func (c *Case) Load(dir, domain string) (*policy.Set, error) {
 			return nil, fmt.Errorf("draw: %w", err)
 		}
 	}
-	return policy.Load(dir)
+	return policy.Load(policy.Own, dir)
 }
 
 // String returns a policy file, and the proxy and the requests in a second document.

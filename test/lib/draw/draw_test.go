@@ -15,6 +15,7 @@ import (
 // neverDrawn has the fields that no case has, with the reason. It covers the fields within them.
 var neverDrawn = map[string]string{
 	"policy.descriptor":                      "cases are HTTP requests, which reach only policies with match",
+	"deny":                                   "generated filters get the same answers with either value",
 	"shard_by":                               "it places buckets in a Redis Cluster, and decides nothing",
 	"override_count":                         "it only checks that a file is whole",
 	"override_limit.limit":                   "drawn in its short form, a number",

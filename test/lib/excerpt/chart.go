@@ -13,9 +13,11 @@ var (
 	NewVolume     = block(kubernetes, "sh", `"pvc/state-${pod:?}"`, "--namespace ratelimit")
 	DeleteDump    = block(redisDown, "sh", "rm /state/dump.rdb", "--namespace ratelimit")
 	RedisFunction = block(kubernetes, "sh", "redis() {", "--namespace ratelimit")
+	RedisBackup   = block(kubernetes, "sh", ">backup.new", "--namespace ratelimit")
+	RedisRestore  = block(kubernetes, "sh", "/state/restore.rdb", "--namespace ratelimit")
 
-	HelmGoBack = block(upgrades, "sh", "helm get values", "jq 'del(.redis.snapshots)'", "--namespace ratelimit")
+	ChartPreflight = block(kubernetes, "sh", "ratelimit preflight", "--namespace ratelimit")
 
-	HelmUpgradeForSnapshots = block(upgrades, "sh", "redis.resources", "redis.sentinelResources", "--namespace ratelimit")
-	NewRedisVersion         = block(upgrades, "sh", "replica-priority", "redis:8.12-alpine", "--namespace ratelimit")
+	HelmGoBack      = block(upgrades, "sh", "helm get values", "--namespace ratelimit")
+	NewRedisVersion = block(upgrades, "sh", "replica-priority", "redis:8.12-alpine", "--namespace ratelimit")
 )

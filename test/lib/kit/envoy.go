@@ -107,11 +107,12 @@ func Generate(t testing.TB, binary, policyFile, grpc, config string, flags ...st
 var checksOfOwnFilters = []string{"metadata", "position", "dropped", "quota-dropped", "no-policy"}
 
 // Lint fails the test if `ratelimit lint` fails the texts of one Envoy's files, which have just been generated for a
-// policy file. It runs the binary, because the other modules that use the kit would otherwise need all of Envoy's API.
+// policy file, for more than a mistake in that input. It runs the binary, because the other modules that use the kit
+// would otherwise need all of Envoy's API.
 func Lint(t testing.TB, policyFile string, generated ...string) {
 	t.Helper()
 	var stderr strings.Builder
-	cmd := exec.Command(Binary(t), "lint", "--json", "--policies", policyFile)
+	cmd := exec.Command(Binary(t), "lint", "--json", "--despite-mistakes", "--policies", policyFile)
 	for _, text := range generated {
 		cmd.Args = append(cmd.Args, TempFile(t, "generated.yaml", text))
 	}

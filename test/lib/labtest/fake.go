@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
 )
@@ -32,14 +34,27 @@ type Fake struct {
 
 	mu     sync.Mutex
 	answer Answer
+	dials  []time.Time
 }
 
 // NewFake starts a fake on a free loopback port.
 func NewFake(t testing.TB, answer Answer) *Fake {
 	t.Helper()
 	f := &Fake{answer: answer}
-	f.Listener = NewListener(t, f.serve)
+	f.Listener = NewListener(t, func(c net.Conn) {
+		f.mu.Lock()
+		f.dials = append(f.dials, time.Now())
+		f.mu.Unlock()
+		f.serve(c)
+	})
 	return f
+}
+
+// Dials are the times at which connections were accepted, the oldest first.
+func (f *Fake) Dials() []time.Time {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.dials)
 }
 
 // Healthy answers what a master says to a client that connects, and asks decide about everything else.

@@ -41,17 +41,6 @@ func NewBalancer(t testing.TB, next func() string) string {
 	}).Addr()
 }
 
-// NewProxy starts a proxy in front of the address.
-func NewProxy(t testing.TB, network, addr string) *lab.Proxy {
-	t.Helper()
-	p, stop, err := lab.StartProxy(network, addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = stop() })
-	return p
-}
-
 // NewDead makes the host:port behave as if its machine were gone: it loses what is sent to it, and refuses nothing.
 func NewDead(t testing.TB, addr string) {
 	t.Helper()

@@ -17,8 +17,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/honestlimit/ratelimit/internal/api/manifest"
 	"github.com/honestlimit/ratelimit/internal/commands/lab"
-	"github.com/honestlimit/ratelimit/internal/observe/proxies"
 	"github.com/honestlimit/ratelimit/pkg/policy"
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 	"github.com/honestlimit/ratelimit/test/lib/standin"
@@ -155,7 +155,7 @@ func (p *Playground) start(ctx context.Context) error {
 
 // writeEnvoyConfig returns the path of a file that has EnvoyFile with the generated filters.
 func (p *Playground) writeEnvoyConfig(ctx context.Context) (string, error) {
-	policies, err := policy.Load(p.cfg.Policies)
+	policies, err := policy.Load(policy.Own, p.cfg.Policies)
 	if err != nil {
 		return "", err
 	}
@@ -212,7 +212,7 @@ func (p *Playground) copyEnvoyFile(path string) error {
 // hasMatch tells whether `ratelimit generate` has anything to do.
 func hasMatch(policies *policy.Set) bool {
 	for _, name := range policies.Domains() {
-		if len(proxies.Matched(policies.Domain(name))) > 0 {
+		if len(manifest.Matched(policies.Domain(name))) > 0 {
 			return true
 		}
 	}

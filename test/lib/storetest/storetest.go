@@ -87,8 +87,18 @@ type suite struct {
 // endpoint is what every charge of the suite is made for.
 var endpoint = &limit.Endpoint{Domain: "test", ID: "suite", FailMode: limit.FailClosed}
 
+// SpendOrRefund returns the operation for a cost in a test, which is negative for a refund.
+func SpendOrRefund(cost int64) limit.Operation {
+	if cost < 0 {
+		return limit.Refund
+	}
+	return limit.Spend
+}
+
 func (s *suite) charge(key string, l limit.Limit, cost int64) limit.Charge {
-	return limit.Charge{Key: s.prefix + key, Limits: []limit.Limit{l}, Cost: cost, Endpoint: endpoint}
+	return limit.Charge{
+		Op: SpendOrRefund(cost), Key: s.prefix + key, Limits: []limit.Limit{l}, Cost: cost, Endpoint: endpoint,
+	}
 }
 
 // take decides charges and returns their results. It checks that each has the time of its decision.
@@ -187,7 +197,7 @@ func (s *suite) severalLimits() {
 	s.want(s.take(c), r) // the bucket needs three hours, the window a day
 	c.Cost = 1
 	s.want(s.take(c), limit.Result{Allowed: true, Remaining: 0, ResetAfter: time.Hour})
-	c.Cost = -5
+	c = c.Bucket().Refund(5)
 	s.want(s.take(c), limit.Result{Allowed: true, Remaining: 5})
 	c.Limits = c.Limits[1:2] // the others are gone, and this one is told apart by its place
 	s.want(s.take(c), limit.Result{Allowed: true, Remaining: 7})
@@ -233,8 +243,7 @@ func (s *suite) afterResponse() {
 	for _, l := range []limit.Limit{tokens(21, day), limit.NewSlidingWindow(21, day), limit.NewFixedWindow(21, 366*day)} {
 		ask := s.charge(l.Algorithm.String(), l, 0)
 		ask.Charging = limit.AfterResponse
-		report := ask
-		report.Cost = 10
+		report := ask.Bucket().Report(10)
 		for i := range 3 {
 			if r := s.take(ask)[0]; !r.Allowed || r.Remaining != int64(21-10*i) {
 				s.Errorf("%v: request %d: %+v", l.Algorithm, i+1, r)
@@ -244,8 +253,7 @@ func (s *suite) afterResponse() {
 		if r := s.take(ask)[0]; r.Allowed {
 			s.Errorf("%v: 30 of 21 tokens are used, and one more request is admitted: %+v", l.Algorithm, r)
 		}
-		report.Cost = -9
-		s.take(report)
+		s.take(ask.Bucket().Refund(9))
 		if r := s.take(ask)[0]; r.Allowed || r.Remaining != 0 {
 			s.Errorf("%v: 21 of 21 tokens are used: %+v", l.Algorithm, r)
 		}
@@ -305,8 +313,10 @@ func (s *suite) running() {
 	const most = time.Minute
 	l := limit.Limit{Algorithm: limit.Running, Capacity: 2, Period: most.Microseconds()}
 	asks := func(request, cost int64) bool {
-		c := s.charge("k", l, cost)
-		c.Request = request
+		c := limit.Bucket{Key: s.prefix + "k", Limits: []limit.Limit{l}, Endpoint: endpoint}.Acquire(request)
+		if cost < 0 {
+			c = c.Inverse()
+		}
 		return s.take(c)[0].Allowed
 	}
 	for i, step := range []struct {

@@ -42,9 +42,6 @@ func (p *project) followsThePage(t *testing.T) {
 		t.Error("there was no failover")
 	}
 
-	// The nodes are like those of a release without snapshots.
-	shell.paste(`for n in 2 3; do ha exec -T redis-$n sh -c "${info%-p*} config set save ''"; done` + "\n")
-	shell.paste(strings.Replace(excerpt.ComposeSaveAtStop.Text(t), "1 2 3", "2 3", 1))
 	for _, command := range []string{"up --detach --force-recreate --no-deps", "restart"} {
 		shell.paste("ha " + command + " redis-2 redis-3\n")
 		shell.wantOutput("$ ready; pdftalk 1\n429\n")

@@ -96,7 +96,7 @@ func (c *cluster) policyChanges(t *testing.T) {
 	s.awaitPage("/metrics", `ratelimit_proxies{domain="mesh",state="cannot_enforce"} 1`)
 	s.wantLint("policy ocr is not enforced: the proxy does not send header x-tenant")
 
-	s.startContour(s.generate())
+	s.startContour(s.generate("--despite-mistakes")) // Contour cannot enforce scan.
 	s.await("200 1", plainURL+"/ocr", "acme")
 
 	s.startContour("") // Uninstall.

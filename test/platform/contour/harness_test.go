@@ -122,7 +122,7 @@ func (s *stack) startContour(config string) {
 	}
 	s.contour = start(s.t, contour, "serve", "--kubeconfig", s.kubeconfig, "--insecure", "--disable-leader-election",
 		"--config-path", kit.TempFile(s.t, "contour.yaml", config))
-	kit.Check(s.t, s.contour.AwaitReady(s.t.Context(), lab.Listens("127.0.0.1:8001")))
+	kit.Check(s.t, s.contour.AwaitReady(s.t.Context(), lab.Listens("tcp", "127.0.0.1:8001")))
 }
 
 // startProxy runs Contour and its Envoy, and waits until both listeners lead to the backend.

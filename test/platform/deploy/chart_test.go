@@ -6,6 +6,7 @@
 //   - promtool runs the tests of the alerts. Every metric and label that they use is exported by the service or by a real
 //     redis_exporter, and docs/alerts.md says what to do about each. The alerts on Envoy get the statistics of a real one.
 //     Prometheus runs the queries of the dashboard.
+//   - `make pods` stops, crashes and cuts off the chart's Redis pods in many orders, with Redis 8.
 //   - The commands of docs/operate/rotation.md change the passwords of Redis and its Sentinels, under load.
 package deploy_test
 

@@ -148,7 +148,7 @@ func TestProblemAlert_IsDescribedAsInTheTableOfKinds(t *testing.T) {
 			if regexp.MustCompile(`\b`+colour+`\b`).MatchString(colours) != exists {
 				t.Errorf("%s can be %s: %t, but its row says %q", k.Name, colour, exists, colours)
 			}
-			if text := fmt.Sprint(r.Needs, " for ", inWords(r.For)); exists && text != usual[i][1]+" for "+usual[i][2] {
+			if text := quorumWords[r.Needs] + " for " + inWords(r.For); exists && text != usual[i][1]+" for "+usual[i][2] {
 				want[colour+" "+k.Name] = text
 			}
 		}
@@ -236,4 +236,10 @@ func TestRedisAlerts_PageUnlessEnvoyAvoidsTheSickReplica(t *testing.T) {
 		})
 	}
 	testRules(t, serviceRules, 5*time.Second, cases...)
+}
+
+// quorumWords are those of the manual.
+var quorumWords = map[problems.Quorum]string{
+	problems.AnyReplica: "any replica", problems.AllReplicas: "all replicas",
+	problems.AllOrCalled: "all replicas, or one that gets requests",
 }

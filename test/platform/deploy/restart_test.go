@@ -18,8 +18,8 @@ import (
 	"github.com/honestlimit/ratelimit/test/lib/labtest"
 )
 
-// replicated is a service with a master and two Redis replicas. It has no Sentinels, so the master always returns before
-// a failover, and the others copy what it has.
+// replicated is a service with a master and two Redis replicas. They start as in Compose. It has no Sentinels, so the master
+// always returns before a failover, and the others copy what it has.
 type replicated struct {
 	t          *testing.T
 	nodes      []*dataNode
@@ -28,8 +28,8 @@ type replicated struct {
 
 func startReplicated(t *testing.T) *replicated {
 	r, all := &replicated{t: t, api: kit.Address(t)}, render(t, "")
-	for i := range 3 {
-		n := newDataNode(newRedisPod(t, all, i), "redis")
+	for i, kind := range []string{"master", "replica", "replica"} {
+		n := newDataNode(newRedisPod(t, all, i), kind)
 		r.nodes = append(r.nodes, n)
 		n.master = r.nodes[0].ip
 	}

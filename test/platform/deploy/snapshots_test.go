@@ -18,7 +18,7 @@ const (
 	cgroupV2 = "/sys/fs/cgroup/memory.max"
 )
 
-// dataNode is a pod in which only Redis runs. It restarts without the delay of node.sh.
+// dataNode is a pod in which only Redis runs. It restarts without join.sh, and without the delay of node.sh.
 type dataNode struct {
 	*pod
 	kind, master string
@@ -27,6 +27,7 @@ type dataNode struct {
 
 func newDataNode(p *pod, kind string) *dataNode {
 	p.write("/standins", map[string]string{"sleep": "#!/bin/sh\n"})
+	kit.Check(p.t, os.Remove(p.root+"/pod/join.sh"))
 	return &dataNode{pod: p, kind: kind, master: p.ip}
 }
 
@@ -88,7 +89,7 @@ func TestSnapshots_OldVolumesGetThemOnceAndKeepTheOperatorsChoice(t *testing.T) 
 		} {
 			t.Run(kind+"/"+c.name, func(t *testing.T) {
 				n := newDataNode(newRedisPod(t, all, 0), kind)
-				n.rollBackScripts()
+				n.useOldScripts()
 				n.restart()
 				if c.before != "" {
 					n.configure(c.before)
@@ -168,21 +169,6 @@ func TestSnapshots_ValueOfTheChartTurnsThemOff(t *testing.T) {
 	n.wantSave("without the value", "60 1")
 	n.restart()
 	n.wantSave("with the value again", "")
-}
-
-// The older chart has 1Gi, at which a snapshot can get Redis killed.
-func TestSnapshots_EndWithARollback(t *testing.T) {
-	t.Parallel()
-	n := newDataNode(newRedisPod(t, render(t, ""), 0), "redis")
-	n.restart()
-	n.rollBackScripts()
-	n.runStopHook()
-	n.send("config rewrite") // as a Sentinel does
-	n.restart()
-	n.wantSave("after the rollback", "")
-	n.upgradeScripts()
-	n.restart()
-	n.wantSave("after the next upgrade", "60 1")
 }
 
 func TestSnapshots_AreSetAlthoughTheVolumeIsFull(t *testing.T) {

@@ -30,8 +30,8 @@ func releasedDeploy(t *testing.T, commit string) string {
 	return filepath.Join(dir, "deploy")
 }
 
-// rollBackScripts gives the pod the ConfigMap of chart 0.11.0, the last one without hosts.sh and without snapshots.
-func (p *pod) rollBackScripts() {
+// useOldScripts gives the pod the ConfigMap of chart 0.11.0, whose volumes have no snapshots and fewer ACL rules.
+func (p *pod) useOldScripts() {
 	kit.Check(p.t, os.RemoveAll(p.root+"/deploy/redis"))
 	kit.Output(p.t, "cp", "-r", releasedDeploy(p.t, "d496d259")+"/redis", p.root+"/deploy")
 }
@@ -149,7 +149,7 @@ func TestUpgrade_ReplacesRedisPodsOnlyForNewACLRules(t *testing.T) {
 func TestUpgrade_StartsAlthoughTheVolumeHasNoRoomForNewCommands(t *testing.T) {
 	t.Parallel()
 	n := newDataNode(newRedisPod(t, render(t, ""), 0), "redis")
-	n.rollBackScripts()
+	n.useOldScripts()
 	n.restart()
 	before, full := kit.Read(t, n.root+"/state/users.acl"), n.root+"/state/users.acl.new"
 	kit.Check(t, os.Symlink("/dev/full", full))

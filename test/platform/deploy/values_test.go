@@ -113,6 +113,8 @@ func TestValues_NewerOnesMayBeAbsent(t *testing.T) {
 http: null
 console: null
 autoscaling: null
+minReadySeconds: null
+incidentFiles: null
 podLabels: null
 podAnnotations: null
 policyConfigMaps: null
@@ -122,7 +124,7 @@ extraVolumes: null
 extraVolumeMounts: null
 extraInitContainers: null
 extraContainers: null
-redis: {passwords: mine, podLabels: null, resources: null, sentinelResources: null, storageSize: null}
+redis: {passwords: mine, podLabels: null, resources: null, sentinelResources: null, storageSize: null, snapshots: null}
 `)
 	if diff := cmp.Diff(render(t, "redis: {passwords: mine}"), got); diff != "" {
 		t.Errorf("(-with defaults +without):\n%s", diff)
@@ -138,7 +140,7 @@ func TestValues_SchemaRejectsInvalidOnes(t *testing.T) {
 		"enabled=no", "fullnameOverride=Limits", "fullnameOverride=" + strings.Repeat("a", 47), "clusterDomain=.corp",
 		"podSecurityContext.runAsUser=1000", "redis.podSecurityContext.fsGroup=1000",
 		"incidentFiles.zz-attack.yaml=text", "incidentFiles.a/b=text",
-		"redis.passwords=S3cret!", "clusterDomain=svc.corp.example",
+		"redis.waitForVolume=5m", "redis.waitForVolume=0", "redis.passwords=S3cret!", "clusterDomain=svc.corp.example",
 		"podSecurityContext.runAsNonRoot=true,podSecurityContext.enabled=false",
 	} {
 		cmd := helmCommand(t, "template", chart, "--set", value)

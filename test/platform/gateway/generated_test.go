@@ -80,7 +80,9 @@ func startPatched(t *testing.T) *patched {
 	}
 	kit.Write(t, p.dir+"/resources/size-limit.yaml", excerpt.GatewaySizeLimit.Text(t))
 	p.policies = p.dir + "/policies.yaml"
-	kit.Write(t, p.policies, kit.Read(t, "testdata/generated/policies.yaml")+excerpt.GatewayBudget.Text(t))
+	// The budget's paths also reach the route "all", which asks for no JWT.
+	budget := strings.Replace(excerpt.GatewayBudget.Text(t), "jwt_claim: sub", "jwt_claim: sub, if_missing: deny", 1)
+	kit.Write(t, p.policies, kit.Read(t, "testdata/generated/policies.yaml")+budget)
 	kit.Write(t, "/etc/hosts", kit.Read(t, "/etc/hosts")+"127.0.0.11 ratelimit.test\n127.0.0.12 ratelimit.test\n")
 
 	startProcessor(t)

@@ -154,7 +154,7 @@ func start(t *testing.T, s setup) *mesh {
 	m.policyFile, m.resourceFile = file(t, s.policies), file(t, "")
 	m.apply(t, cmp.Or(s.applied, m.generate(t)))
 	m.startIstiod(t)
-	m.redis = run(t, lab.Listens("192.0.2.1:6379"), lab.Command{
+	m.redis = run(t, lab.Listens("tcp", "192.0.2.1:6379"), lab.Command{
 		Path: "redis-server", Args: []string{"--bind", "192.0.2.1", "--protected-mode", "no", "--save", ""},
 	})
 	for _, p := range replicas {
@@ -167,7 +167,7 @@ func start(t *testing.T, s setup) *mesh {
 			m.startSidecar(t, p, "8081")
 		}
 	}
-	run(t, lab.Listens(shop.ip+":8080"), lab.Command{Path: "nsenter", Args: shop.enter(os.Args[0], "application")})
+	run(t, lab.Listens("tcp", shop.ip+":8080"), lab.Command{Path: "nsenter", Args: shop.enter(os.Args[0], "application")})
 	if s.hasWaypoints {
 		m.startWaypoints(t)
 	} else {

@@ -232,18 +232,21 @@ func guide(t *testing.T) {
 	}
 }
 
-// The resources of today replace those that c859401 has generated, and keep their buckets.
+// The resources of today replace those that the last release has generated, and keep their buckets.
 func upgrade(t *testing.T) {
-	released := kit.Output(t, "git", "show", "c859401:deploy/istio/ratelimit.yaml")
+	commits := strings.Fields(kit.Read(t, "../../upgrade/released.txt"))
+	released := func(file, from, to string) string {
+		return strings.ReplaceAll(kit.Output(t, "git", "show", commits[len(commits)-1]+":deploy/istio/"+file), from, to)
+	}
 	m := start(t, setup{
-		policies: fill(t, "../../../deploy/istio/policies.yaml", "rate: 10/s", "rate: 1/h"), mode: "PERMISSIVE",
-		applied: strings.ReplaceAll(released, "timeout: 0.05s", "timeout: 3s"), enforcing: []pod{gateway},
+		policies: released("policies.yaml", "rate: 10/s", "rate: 1/h"), mode: "PERMISSIVE",
+		applied: released("ratelimit.yaml", "timeout: 0.25s", "timeout: 4s"), enforcing: []pod{gateway},
 	})
 	outside := caller{to: gateway}
 	outside.expectRemaining(t, "[19]", "/", "x-tenant: acme")
 	m.apply(t, m.generate(t))
 	labtest.Eventually(t, "the new listener", func() bool {
-		return strings.Contains(gateway.admin(t, "/config_dump?resource=dynamic_listeners&mask=active_state"), ".note")
+		return strings.Contains(gateway.admin(t, "/config_dump?resource=dynamic_listeners&mask=active_state"), `"timeout": "3s"`)
 	})
 	m.awaitHealthy(t, 2)
 	outside.expectRemaining(t, "[18]", "/", "x-tenant: acme")

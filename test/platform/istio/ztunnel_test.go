@@ -60,7 +60,7 @@ func (m *mesh) startZtunnel(t *testing.T, p pod) {
 	kit.Check(t, err)
 	secret := file(t, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: own.Leaf.Raw}))+
 		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
-	run(t, lab.Listens(p.ip+":"+hbonePort), lab.Command{
+	run(t, lab.Listens("tcp", p.ip+":"+hbonePort), lab.Command{
 		Name: "the ztunnel of " + p.name, Path: "nsenter", Args: p.enter(os.Args[0], "ztunnel", secret),
 	})
 }

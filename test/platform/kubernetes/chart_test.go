@@ -74,7 +74,7 @@ func chart(t *testing.T) {
 	s.scene(t, "DeleteMaster", both(handover), s.keepingCounts(`k delete pod `+master))
 	s.scene(t, "DeleteAllOfRedis", both(failover), s.keepingCounts(`k delete pods --selector app=ratelimit-redis`))
 	s.scene(t, "EditWithoutRedis", nil, s.editWithoutRedis)
-	// The released chart has other Redis pods.
+	// The released chart can have other Redis pods.
 	s.scene(t, "GoBack", both(3*handover), s.keepingCounts(addIncident(t, "zz-attack")+
 		inCheckout(t, ".cache/kubernetes/released")+"IMAGE=test.invalid/ratelimit:released\n"+excerpt.HelmGoBack.Text(t)))
 	// Helm's own --wait can return or fail while a workload is still being deleted.
@@ -107,21 +107,14 @@ func (s *site) upgrade(t *testing.T) {
 		s.startEnvoy(t)
 		s.run(t, `k create quota memory --hard limits.memory=8Gi`) // The released chart fits it, and so must each upgrade.
 	})
-	s.scene(t, "OldPodsWithNewScripts", both(handover), s.keepingCounts(`chart=`+t.TempDir()+`
-		cp -rL .cache/kubernetes/released/deploy/helm/ratelimit/. $chart
-		cp deploy/redis/*.sh $chart/files/redis
-		helm upgrade ratelimit $chart --namespace $NS --reuse-values
-		k annotate pods --all touched=yes # The kubelet then updates their files immediately.
-		until k exec ratelimit-redis-0 -c redis -- test -e /deploy/redis/hosts.sh; do sleep 1; done
-		k delete pod ratelimit-redis-0`))
-	for _, step := range []struct{ name, script, save string }{
-		{"Upgrade", inNamespace(t, excerpt.HelmUpgradeForSnapshots), "60 1"},
-		{"Rollback", `helm rollback ratelimit 1 --namespace $NS`, ""},
-		{"UpgradeWithTheOldMemoryLimit", inNamespace(t, excerpt.HelmUpgrade), ""},
+	for _, step := range []struct{ name, script string }{
+		{"Upgrade", inNamespace(t, excerpt.HelmUpgrade)},
+		{"Rollback", `helm rollback ratelimit 1 --namespace $NS`},
+		{"UpgradeAgain", inNamespace(t, excerpt.HelmUpgrade)},
 	} {
 		s.scene(t, step.name, both(3*handover), func(t *testing.T) {
 			s.keepingCounts(step.script)(t)
-			s.wantSave(t, step.save)
+			s.wantSnapshots(t)
 		})
 	}
 	s.scene(t, "AfterUpgrade", nil, func(t *testing.T) {
@@ -131,7 +124,6 @@ func (s *site) upgrade(t *testing.T) {
 			}
 		}
 		s.run(t, `k logs ratelimit-redis-0 -c sentinel | grep 'this image has no getent'`)
-		s.run(t, `k logs ratelimit-redis-0 -c redis | grep 'takes no snapshots.*limit of 1024Mi'`)
 		if got := s.run(t, outsideAmbient); got != "0" {
 			t.Errorf("the upgrade has taken %s pods out of ambient mode", got)
 		}
@@ -145,8 +137,7 @@ func (s *site) upgrade(t *testing.T) {
 	})
 	s.scene(t, "RollService", both(0), s.keepingCounts(`k rollout restart deployment/ratelimit`))
 	// The next master can be the next pod that is replaced.
-	s.scene(t, "RollRedis", both(3*handover), s.keepingCounts(inNamespace(t, excerpt.HelmUpgradeForSnapshots)))
-	// If the Sentinels find no leader before it is back, it stays the master, with its snapshot.
+	s.scene(t, "RollRedis", both(3*handover), s.keepingCounts(`k rollout restart statefulset/ratelimit-redis`))
 	s.scene(t, "KillMaster", both(failover), s.keepingCounts(awaitSnapshot+`redis $pod shutdown nosave now || true
 		k wait pod/$pod --timeout 2m --for 'jsonpath={.status.containerStatuses[0].restartCount}=1'`))
 }
@@ -184,7 +175,11 @@ func (s *site) startEnvoy(t *testing.T) {
 // awaitPods waits until all pods are of the newest version and ready, the old ones are gone, and Redis decides.
 func (s *site) awaitPods(t *testing.T) {
 	t.Helper()
-	s.run(t, `k rollout status deployment/ratelimit; k rollout status statefulset/ratelimit-redis`)
+	// A ReplicaSet whose pod has met the quota tries again only after minutes, unless it is edited.
+	s.run(t, `until k rollout status deployment/ratelimit --timeout 10s; do
+			k annotate replicasets --selector app=ratelimit --overwrite retry=$SECONDS
+		done
+		k rollout status statefulset/ratelimit-redis`)
 	s.await(t, `[ "$(k get pods --selector 'app in (ratelimit, ratelimit-redis)' --no-headers | awk '{print $2 $3}' | sort | xargs)" = \
 		"1/1Running 1/1Running 2/2Running 2/2Running 2/2Running" ]`)
 	s.awaitStatus(t, newTenant, http.StatusOK)

@@ -99,6 +99,7 @@ func TestGoBack_KeepsTheValuesInTheLastTwoCharts(t *testing.T) {
 		for name, history := range map[string]string{
 			"upgraded":         inOld + install + inCurrent + upgrade,
 			"no-snapshots":     inOld + install + inCurrent + upgrade + " --set redis.snapshots=false",
+			"endless-wait":     inOld + install + inCurrent + upgrade + " --set redis.waitForVolume=forever",
 			"incident-removed": inLast + install + addIncident(t, "zz-bot") + removeIncident(t, "zz-bot"),
 			"incident-left":    install + upgrade + " --set minReadySeconds=10\n" + addIncident(t, "zz-bot"),
 		} {

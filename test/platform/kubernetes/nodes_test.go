@@ -77,21 +77,41 @@ func (s *site) repairs(t *testing.T) {
 		k wait pod/$pod --for create
 		k wait pod/$pod --timeout 1m --for 'jsonpath={.status.conditions[0].reason}=Unschedulable'
 		`+inNamespace(t, excerpt.NewVolume)))
-	s.scene(t, "PromoteTheSurvivor", nil, func(t *testing.T) {
+	s.scene(t, "RestoreABackup", nil, func(t *testing.T) {
 		s.awaitSentinels(t)
-		last := s.run(t, "echo "+master)
-		first, survivor, _ := strings.Cut(s.run(t, replicas+"echo ${pods[@]##*-}"), " ")
-		s.run(t, "kubectl cordon node-{1,2,3}; k delete pod ratelimit-redis-"+first)
-		function, _, _ := strings.Cut(inNamespace(t, excerpt.RedisFunction), "\n}\n")
-		redis := function + "\n}\nredis " + survivor + " "
-		ask := "(" + redis + strings.TrimSpace(excerpt.AskSurvivor.Text(t)) + ") | grep "
-		s.keepingCounts("k delete pod " + last + `
-			until ` + ask + `'master_link_down_since_seconds:[4-9][0-9]'; do sleep 2; done
-			` + redis + "-p 26379 " + excerpt.PromoteSurvivor.Text(t) + `
-			until ` + ask + `role:master; do sleep 1; done
-			kubectl uncordon node-{1,2,3}`)(t)
-		s.awaitSentinels(t)
+		dir := "cd " + t.TempDir() + "\n"
+		s.keepingCounts(defineRedis + "until redis ratelimit-redis-0 save | grep OK; do sleep 1; done\n" +
+			dir + inNamespace(t, excerpt.RedisBackup))(t)
+		if s.keepsCounts(t, dir+inNamespace(t, excerpt.RedisRestore)) {
+			t.Error("a charge has outlasted the restore of an earlier backup")
+		}
+		if log := s.run(t, "k logs ratelimit-redis-0 -c redis"); strings.Contains(log, "The Sentinels name another master") {
+			t.Errorf("the Sentinels have undone the first attempt:\n%s", log)
+		}
 	})
+	s.scene(t, "Preflight", nil, func(t *testing.T) {
+		s.awaitSentinels(t)
+		s.await(t, strings.TrimSpace(inNamespace(t, excerpt.ChartPreflight)))
+	})
+	s.scene(t, "ShutDownTheNodesInTurn", nil, s.shutDownInTurn)
+}
+
+// shutDownInTurn empties one node after the other, the master's first. The pod that has stopped first returns first.
+func (s *site) shutDownInTurn(t *testing.T) {
+	s.awaitSentinels(t)
+	first := s.run(t, "echo "+master)
+	s.run(t, "kubectl cordon node-{1,2,3}; k delete pod "+first)
+	s.keepingCounts(`pods=(` + first + ` $(printf 'ratelimit-redis-%s\n' 0 1 2 | grep -v ` + first + `))
+		k delete pod ${pods[1]}
+		k delete pod ${pods[2]}
+		for i in 0 1 2; do
+			k wait pod/${pods[i]} --for create
+			echo "{apiVersion: v1, kind: Binding, metadata: {name: ${pods[i]}}, target: {name: node-$((i + 1))}}" |
+				sed '1i ---' | k create -f -
+			until k logs ${pods[i]} -c redis | grep 'Ready to accept'; do sleep 1; done
+		done
+		kubectl uncordon node-{1,2,3}`)(t)
+	s.awaitSentinels(t)
 }
 
 // swapAddresses replaces both Redis replicas. Each gets the node and the address of the other, and the second is missing
@@ -112,8 +132,7 @@ const swapAddresses = `pods=($(printf 'ratelimit-redis-%s\n' 0 1 2 | grep -v ` +
 	kubectl uncordon node-{1,2,3}`
 
 // awaitSentinels waits until each Sentinel can use the two others and both Redis replicas, and is not in TILT mode.
-// It also waits until both Redis replicas follow the master, because one that has missed a failover follows the old
-// master until the Sentinels correct it.
+// It also waits until both Redis replicas follow the master.
 func (s *site) awaitSentinels(t *testing.T) {
 	t.Helper()
 	s.await(t, defineRedis+`[ "$(redis `+master+` info replication | grep -c state=online)" = 2 ]`)

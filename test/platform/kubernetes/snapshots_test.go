@@ -4,7 +4,6 @@ package kubernetes_test
 
 import (
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 )
@@ -20,11 +19,11 @@ const awaitSnapshot = defineRedis + `pod=` + master + `
 	while [ $(redis $pod lastsave) = $last ]; do sleep 2; done
 	`
 
-// wantSave checks the interval of snapshots in all Redis pods.
-func (s *site) wantSave(t *testing.T, want string) {
+// wantSnapshots checks the interval of snapshots in all Redis pods.
+func (s *site) wantSnapshots(t *testing.T) {
 	t.Helper()
 	got := s.run(t, defineRedis+`for n in 0 1 2; do redis ratelimit-redis-$n config get save; done | xargs`)
-	if want := strings.Join(strings.Fields(strings.Repeat(" save "+want, 3)), " "); got != want {
+	if want := "save 60 1 save 60 1 save 60 1"; got != want {
 		t.Errorf("the pods have %q, want %q", got, want)
 	}
 }
@@ -41,7 +40,7 @@ func (s *site) snapshots(t *testing.T) {
 	})
 	s.scene(t, "DeleteThePodWithTheFullVolume", both(handover), func(t *testing.T) {
 		s.keepingCounts(defineRedis + `k delete pod ` + pod + ` --timeout 70s
-			until redis ` + pod + ` ping | grep PONG && redis ` + pod + ` -p 26379 ping | grep PONG; do sleep 2; done
+			until (redis ` + pod + ` ping || redis ` + pod + ` -p 6380 ping) | grep PONG && redis ` + pod + ` -p 26379 ping | grep PONG; do sleep 2; done
 			rm ` + disk + `/filler`)(t)
 		s.awaitSentinels(t)
 	})

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/honestlimit/ratelimit/internal/commands/drill"
 	"github.com/honestlimit/ratelimit/internal/observe/chart"
 )
@@ -38,10 +40,10 @@ func Text(w io.Writer, r *drill.Report) error {
 		var counts []string
 		for _, reason := range reasons(r) {
 			if n := p.Reasons[reason]; n > 0 {
-				counts = append(counts, fmt.Sprintf("%s %s", reason, chart.Grouped(n)))
+				counts = append(counts, fmt.Sprintf("%s %s", reason, humanize.Comma(int64(n))))
 			}
 		}
-		t.linef("  %s\t%.2f\t%s\t%v\t%v\t%v\t%s", p.Name, p.Length.Seconds(), chart.Grouped(p.Requests), p.P50, p.P99,
+		t.linef("  %s\t%.2f\t%s\t%v\t%v\t%v\t%s", p.Name, p.Length.Seconds(), humanize.Comma(int64(p.Requests)), p.P50, p.P99,
 			p.Worst, strings.Join(counts, ", "))
 	}
 	t.linef("")

@@ -11,7 +11,7 @@ import (
 )
 
 func TestResult_NamesTheAssumedUnitWithoutADoubt(t *testing.T) {
-	set, err := policy.Load("../../../../docs/runbooks/policies")
+	set, err := policy.Load(policy.Own, "../../../../docs/runbooks/policies")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func TestResult_NamesTheAssumedUnitWithoutADoubt(t *testing.T) {
 }
 
 func TestResult_WarnsOfLateLinesInEveryForm(t *testing.T) {
-	set, err := policy.Load("../../../../docs/runbooks/policies")
+	set, err := policy.Load(policy.Own, "../../../../docs/runbooks/policies")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,8 +5,9 @@ import (
 	"io"
 	"strings"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/honestlimit/ratelimit/internal/commands/replay"
-	"github.com/honestlimit/ratelimit/internal/observe/chart"
 )
 
 // WriteText writes the result for a terminal.
@@ -58,16 +59,16 @@ func writeNumbers(b *strings.Builder, p replay.Policy) {
 func writeKeys(b *strings.Builder, keys []replay.Key, more int, namesPolicy bool) {
 	countWidth, requestsWidth := 0, 0
 	for _, k := range keys {
-		countWidth = max(countWidth, len(chart.Grouped(k.Count)))
-		requestsWidth = max(requestsWidth, len(chart.Grouped(k.Requests)))
+		countWidth = max(countWidth, len(humanize.Comma(int64(k.Count))))
+		requestsWidth = max(requestsWidth, len(humanize.Comma(int64(k.Requests))))
 	}
 	for _, k := range keys {
 		text := keyText(k)
 		if namesPolicy {
 			text = k.EndpointID + "  " + text
 		}
-		fmt.Fprintf(b, "    %*s of %*s  %s\n", countWidth, chart.Grouped(k.Count), requestsWidth,
-			chart.Grouped(k.Requests), text)
+		fmt.Fprintf(b, "    %*s of %*s  %s\n", countWidth, humanize.Comma(int64(k.Count)), requestsWidth,
+			humanize.Comma(int64(k.Requests)), text)
 	}
 	if more > 0 {
 		fmt.Fprintf(b, "    %s\n", moreKeys(more))
