@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
 	"github.com/honestlimit/ratelimit/internal/api/manifest"
@@ -69,12 +68,11 @@ func (l *linter) isOfGateway(q question) bool {
 // unpatched finds a listener of Envoy Gateway that should have the generated filters: some proxy has their cluster, or
 // the policies need them.
 func (l *linter) unpatched(listener *listener) {
-	isPatch := func(f *hcmv3.HttpFilter) bool {
-		q := question{config: &ratelimitv3.RateLimit{}}
-		isOfGateway := f.GetTypedConfig().UnmarshalTo(q.config) == nil && q.cluster() == gatewayCluster
-		return isGenerated(f) || isRateLimit(f) && !isOfGateway
+	isPatch := func(f *httpFilter) bool {
+		q := question{config: f.rateLimit}
+		return f.isGenerated || isRateLimit(f.HttpFilter) && q.cluster() != gatewayCluster
 	}
-	if slices.ContainsFunc(listener.manager.GetHttpFilters(), isPatch) {
+	if slices.ContainsFunc(listener.filters, isPatch) {
 		return
 	}
 	hosts := l.routes[listener.manager.GetRds().GetRouteConfigName()].GetVirtualHosts()

@@ -66,7 +66,7 @@ func (r *route) writesPayload(filters []*httpFilter, key string) bool {
 	})
 }
 
-func allowsMissingJWT(f *httpFilter) bool { return f.allowsMissingJWT }
+func allowsMissingJWT(f *httpFilter) bool { return f.isJWTOptional }
 
 // isDerived tells whether the descriptor is that of a policy with match or per, whose values the service normalizes.
 // Without policies it goes by the form: the endpoint id, and then expressions that are empty for a missing value.

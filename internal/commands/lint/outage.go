@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -8,7 +9,6 @@ import (
 	rbacconfigv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
-	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
@@ -93,12 +93,7 @@ func mentionedIn(m proto.Message, text string) bool {
 
 // rbacOf reads the configuration of an rbac filter. It returns nil for other filters.
 func rbacOf(typed *anypb.Any) *rbacv3.RBAC {
-	if config := new(rbacv3.RBAC); typed.UnmarshalTo(config) == nil {
-		return config
-	}
-	own := &rbacv3.RBACPerRoute{}
-	_ = typed.UnmarshalTo(own) // It stays empty for another type.
-	return own.GetRbac()
+	return cmp.Or(unpack(typed, &rbacv3.RBAC{}), unpack(typed, &rbacv3.RBACPerRoute{}).GetRbac())
 }
 
 // refusesWithout tells whether one of the filters can deny requests that match the headers and lack this metadata.
@@ -158,11 +153,11 @@ const notAsked = "Envoy does not call the service for redirects and direct respo
 // unproxied finds outage filters that act on a redirect or a direct response, for which Envoy never calls the service.
 func (l *linter) unproxied(r *route) {
 	l.unproxiedOutageFilters(r)
-	for _, f := range r.listener.manager.GetHttpFilters() {
-		q := question{config: &ratelimitv3.RateLimit{}}
-		if f.GetTypedConfig().UnmarshalTo(q.config) != nil {
+	for _, f := range r.listener.filters {
+		if f.rateLimit == nil {
 			continue
 		}
+		q := question{config: f.rateLimit}
 		if r.refusesWithout(q.answers(), r.filters) {
 			l.fail("redirect", r.name, notAsked+"the rbac rule that requires a decision denies them")
 		}

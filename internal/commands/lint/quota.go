@@ -37,8 +37,8 @@ func isQuota(f *hcmv3.HttpFilter) bool {
 
 func (l *linter) quotas(r *route) {
 	for i, f := range r.filters {
-		config := &quotav3.RateLimitQuotaFilterConfig{}
-		if f.GetTypedConfig().UnmarshalTo(config) != nil {
+		config := unpack(f.GetTypedConfig(), &quotav3.RateLimitQuotaFilterConfig{})
+		if config == nil {
 			continue
 		}
 		q := quotaFilter{
@@ -85,7 +85,7 @@ func (q quotaFilter) onMatch(m *xdsv3.Matcher_OnMatch, conditions string) {
 	if m.GetMatcher() != nil {
 		q.matcher(m.GetMatcher(), conditions)
 	}
-	if b := new(quotav3.RateLimitQuotaBucketSettings); m.GetAction().GetTypedConfig().UnmarshalTo(b) == nil {
+	if b := unpack(m.GetAction().GetTypedConfig(), &quotav3.RateLimitQuotaBucketSettings{}); b != nil {
 		q.fallbacks(b)
 		q.id(b, strings.ToLower(conditions))
 	}
