@@ -52,8 +52,8 @@ type Filter struct {
 	texts   map[string]bool
 }
 
-// effectsOf returns those of one of its configurations.
-func (f *Filter) effectsOf(c Config) HeaderEffects {
+// headerEffects returns those of one of its configurations.
+func (f *Filter) headerEffects(c Config) HeaderEffects {
 	e, isKnown := f.effects[c]
 	if !isKnown {
 		e.add(c)
@@ -62,8 +62,8 @@ func (f *Filter) effectsOf(c Config) HeaderEffects {
 	return e
 }
 
-// hasText tells whether its own configuration has a name or a value that is this text, in any case.
-func (f *Filter) hasText(lowercase string) bool {
+// mentions tells whether its own configuration has a name or a value that is this text, in any case.
+func (f *Filter) mentions(lowercase string) bool {
 	if f.texts == nil {
 		f.texts = map[string]bool{}
 		Walk(f.own.Fields, func(n *yaml.Node) { f.texts[strings.ToLower(n.Value)] = n.Value != "" })

@@ -327,7 +327,7 @@ func (f *Filter) mayProvide(a match.Attribute) bool {
 	}
 	setsAny := Get(f.own.Fields, "grpc_service") != nil
 	return setsAny || a.Field == "authorization" && f.own.Kind != "api_key_auth" ||
-		slices.ContainsFunc(allowed, mayBeAllowed) || f.hasText(a.Field)
+		slices.ContainsFunc(allowed, mayBeAllowed) || f.mentions(a.Field)
 }
 
 // opensPath tells whether a rule of jwt_authn makes the token optional for single paths, as is usual for probes. If it

@@ -226,7 +226,7 @@ func (f *Filter) changesOfRequest(c Config, header match.Attribute) (all []chang
 			all = append(all, change{removes: true, isCertain: true, keep: removed.Remedy})
 		}
 	}
-	effects := f.effectsOf(c)
+	effects := f.headerEffects(c)
 	answers := Get(c.Fields, "http_service", "authorization_response")
 	passed := FindAll(Get(answers, "allowed_upstream_headers"), "patterns")
 	switch isNamed := func(text string) bool { return text == header.Field }; {
