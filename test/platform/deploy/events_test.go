@@ -49,6 +49,19 @@ func (s *statefulSet) loseDNS(pod int) {
 	kit.Write(s.t, s.pods[pod].root+"/dns", "")
 }
 
+// outdateAddresses lets a pod learn addresses of the others at which nobody answers.
+func (s *statefulSet) outdateAddresses(pod int) {
+	const current, outdated = "10.0.0.", "10.0.9."
+	root := s.pods[pod].root
+	kit.Write(s.t, root+"/dns", strings.ReplaceAll(kit.Read(s.t, root+"/dns"), current, outdated))
+	s.poll("the outdated addresses", func() error {
+		if hosts := kit.Read(s.t, root+"/etc/hosts"); strings.Count(hosts, outdated) != 2 {
+			return errors.New(hosts)
+		}
+		return nil
+	})
+}
+
 func TestPods_KeepCountsIfTheFirstToStopReturnsFirst(t *testing.T) {
 	s := install(t, "")
 	tenant := s.stopInTurn()
@@ -133,8 +146,8 @@ func TestPods_WaitForeverForTheNewestIfTheChartSaysSo(t *testing.T) {
 func TestPods_FollowARunningMasterThatHasNoDNS(t *testing.T) {
 	s := install(t, "")
 	tenant := s.useUpAQuota(0)
+	s.outdateAddresses(0)
 	s.loseDNS(0)
-	s.pods[0].write("/etc", map[string]string{"hosts": s.pods[0].hostsLine()})
 	s.stop(1, 2)
 	s.awaitLog(0, "cannot write until")
 	s.start(1, 2)
@@ -263,6 +276,33 @@ func TestPods_RestoreABackupAsDocumented(t *testing.T) {
 			t.Fatal("the restore was undone, or repeated")
 		}
 		s.awaitSentinels()
+	}
+}
+
+func TestPods_RestoreABackupAgainIfASentinelUndoesIt(t *testing.T) {
+	s := install(t, "")
+	before := s.useUpAQuota(0)
+	s.send(0, "save")
+	backup := kit.Read(t, s.pods[0].root+"/state/dump.rdb")
+	after := s.useUpAQuota(0)
+	s.stop(2)
+	s.pods[2].write("/state", map[string]string{"restore.rdb": backup})
+	s.start(2)
+	s.awaitLog(2, "Redis has loaded a backup")
+	// A Sentinel that has missed the announcement leaves the new master like this.
+	s.send(2, "<<END\nmulti\nconfig set port 6379\nreplicaof "+s.pods[0].name+podDomain+" 6379\nexec\nEND")
+	s.awaitLog(2, "It restarts to try again")
+	s.poll("the end of the container", func() error {
+		if s.pods[2].redis.Exited() == nil {
+			return errors.New("it runs")
+		}
+		return nil
+	})
+	s.pods[2].restartRedis()
+	s.awaitLog(2, "Redis is the master on port 6379")
+	s.wantKept(before)
+	if s.check(after) != "200" {
+		t.Error("the restore was undone")
 	}
 }
 
