@@ -103,6 +103,7 @@ func TestPods_KeepCountsIfTwoNodesFailAndTheOldMasterReturns(t *testing.T) {
 	s.cut(0)
 	s.pods[0].isUp = false
 	successor := s.awaitMaster()
+	s.awaitLog(successor, "Redis is the master on port 6379") // Only now does its progress exceed the old master's.
 	tenant := s.useUpAQuota(successor)
 	s.crash(successor)
 	s.awaitLog(3-successor, "has lost its master")
